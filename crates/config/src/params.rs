@@ -695,7 +695,7 @@ table! {
         "Maximum number of rows that FT.AGGREGATE returns.");
     SearchMaxPrefixExpansions, search_max_prefix_expansions: usize =>
         Directive::new("search-max-prefix-expansions", count(1, LONG_MAX), "200",
-        "Maximum number of terms to which one prefix, suffix, wildcard or fuzzy term of a query expands.");
+        "Maximum number of words that get a score of their own in one pattern or fuzzy term. All words still match.");
     SearchMaxSearchResults, search_max_search_results: usize =>
         Directive::new("search-max-search-results", count(0, LONG_MAX), "1000000",
         "Maximum number of results that FT.SEARCH returns.");

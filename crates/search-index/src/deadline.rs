@@ -2,8 +2,10 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+use holdfast_search_query::matching::MAX_WILDCARD_STEPS;
 
 /// Units of work between clock reads. One unit is roughly the cost of examining one document.
 const WORK_PER_CLOCK_READ: usize = 1024;
@@ -13,8 +15,8 @@ const WORK_PER_CLOCK_READ: usize = 1024;
 pub struct QueryDeadline {
     end: Option<Instant>,
     work: Cell<usize>,
-    /// The number of writers that are blocked because this partition's queue is full. If nonzero, the query must stop.
-    blocked_writers: Option<Arc<AtomicUsize>>,
+    /// The version of the latest interrupted view, and that of this query's view. The query stops if they are equal.
+    interruption: Option<(Arc<AtomicU64>, u64)>,
     must_stop: fn() -> bool,
 }
 
@@ -30,6 +32,9 @@ pub enum QueryTimeout {
     /// The function given to [`QueryDeadline::stopped_by`] has returned `true`.
     #[error("The query was stopped")]
     Stopped,
+    /// One comparison of a wildcard pattern has taken too long. It cannot be interrupted, so it has a limit of its own.
+    #[error("A wildcard pattern needs more than {MAX_WILDCARD_STEPS} steps for one word or tag")]
+    WildcardSteps,
 }
 
 impl QueryDeadline {
@@ -38,7 +43,7 @@ impl QueryDeadline {
         Self {
             end: limit.and_then(|limit| Instant::now().checked_add(limit)),
             work: Cell::new(0),
-            blocked_writers: None,
+            interruption: None,
             must_stop: || false,
         }
     }
@@ -75,18 +80,18 @@ impl QueryDeadline {
         if self.end.is_some_and(|end| Instant::now() >= end) {
             return Err(QueryTimeout::Elapsed);
         }
-        match &self.blocked_writers {
-            Some(writers) if writers.load(Ordering::Relaxed) > 0 => Err(QueryTimeout::Interrupted),
+        match &self.interruption {
+            Some((latest, own)) if latest.load(Ordering::Relaxed) == *own => Err(QueryTimeout::Interrupted),
             _ => Ok(()),
         }
     }
 
-    /// Returns a copy of this deadline that also fails while `blocked_writers` is nonzero.
-    pub(crate) fn interrupted_by(&self, blocked_writers: &Arc<AtomicUsize>) -> Self {
+    /// Returns a copy of this deadline that also fails once `interrupted` holds `version`.
+    pub(crate) fn interrupted_by(&self, interrupted: &Arc<AtomicU64>, version: u64) -> Self {
         Self {
             end: self.end,
             work: Cell::new(0),
-            blocked_writers: Some(Arc::clone(blocked_writers)),
+            interruption: Some((Arc::clone(interrupted), version)),
             must_stop: self.must_stop,
         }
     }

@@ -19,10 +19,11 @@ mod size;
 mod statistics;
 mod store;
 mod vectors;
+mod versions;
 
 pub use deadline::{QueryDeadline, QueryTimeout};
 pub use document::{FieldInput, IndexingError, SourceDocument};
-pub use index::{CountedTerm, GraphCursor, IndexStats, RestoreStep, SearchIndex};
+pub use index::{CountedTerm, GraphCursor, IndexCommit, IndexStats, IndexView, RestoreStep, SearchIndex};
 pub use plan::{
     HitOrder, ScoreExplanation, Scorer, SearchHit, SearchHits, SearchPlan, StoredValue, compare_keys,
 };

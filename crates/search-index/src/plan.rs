@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::ShortBytes;
 
-/// Maximum total number of terms that the patterns of one query may expand to. Bounds the query's memory usage.
+/// Maximum total number of words that get a score of their own in the patterns of one query. Bounds its statistics.
 const MAX_QUERY_EXPANSIONS: usize = 200_000;
 
 /// A query with the options that select and order its results.
@@ -32,8 +32,8 @@ pub struct SearchPlan {
     /// The fields whose stored values are returned with each hit. For a TAG field that is not SORTABLE, the value is
     /// available only if it is a single string that is identical to its only tag.
     pub values: Vec<FieldId>,
-    /// Maximum number of terms that one prefix, suffix, wildcard or fuzzy pattern may expand to. The effective limit is
-    /// lower if the query has a very large number of patterns.
+    /// Maximum number of words that get a score of their own in one prefix, suffix, wildcard or fuzzy pattern. The
+    /// effective limit is lower if the query has a very large number of patterns. A pattern matches all its words.
     pub max_expansions: usize,
 }
 
@@ -77,8 +77,6 @@ pub struct SearchHits {
     pub total: u64,
     /// The first hits, in the plan's order.
     pub hits: Vec<SearchHit>,
-    /// True if a pattern matched more terms than the expansion limit allows.
-    pub expansions_truncated: bool,
     /// For [`Scorer::Bm25StdNorm`], the highest raw score, which was used to normalize all scores. Otherwise 0.
     pub score_divisor: f64,
 }
@@ -120,7 +118,7 @@ pub struct ScoreExplanation {
 }
 
 impl SearchPlan {
-    /// Returns the maximum number of terms that each pattern of this query may expand to.
+    /// Returns the maximum number of words that get a score of their own in each pattern of this query.
     pub(crate) fn expansion_limit(&self) -> usize {
         let share = self.max_expansions.max(MAX_QUERY_EXPANSIONS) / count_patterns(&self.query.root).max(1);
         self.max_expansions.min(share.max(1))
@@ -135,12 +133,8 @@ pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
 }
 
 fn count_patterns(node: &QueryNode) -> usize {
-    let is_pattern =
-        |matcher: &&TermMatcher| !matches!(matcher, TermMatcher::Exact(_) | TermMatcher::Expanded { .. });
     if let QueryNode::Text { matcher, .. } = node {
-        is_pattern(&matcher).into()
-    } else if let QueryNode::Tag { matchers, .. } = node {
-        matchers.iter().filter(is_pattern).count()
+        (!matches!(matcher, TermMatcher::Exact(_) | TermMatcher::Expanded { .. })).into()
     } else {
         node.children().iter().map(count_patterns).sum()
     }

@@ -1,7 +1,7 @@
-//! The lock of one partition, and the queue that lets writers continue while a query holds it (ADR 0044).
+//! The lock of one partition, and the queue that lets writers continue while a view is open (ADR 0044, ADR 0067).
 //!
-//! Changes are applied in the order of their submission. A change leaves the queue only while the write lock is held,
-//! so a thread that gets the lock and finds the queue empty has seen every earlier change.
+//! Changes are applied in the order of their versions, and then of their submission. A change leaves the queue only
+//! while the write lock is held, so a thread that gets the lock has seen every change that is no longer queued.
 //!
 //! Must not know: what a query does with the partition.
 
@@ -12,12 +12,14 @@ use std::time::{Duration, Instant};
 
 use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_search_query::schema::IndexDefinition;
-use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
+use parking_lot::{Condvar, Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
+use smallvec::SmallVec;
 
 use crate::store::{IndexChange, PartitionContent};
+use crate::versions::{DEADLINE_CHECK_INTERVAL, IndexVersions};
 use crate::{IndexStats, QueryDeadline, QueryTimeout};
 
-/// Maximum size of a partition's queue, in bytes. Beyond it, writers interrupt the partition's running queries.
+/// Maximum size of a partition's queue, in bytes. Beyond it, writers interrupt the queries of the open view.
 pub(crate) const MAX_QUEUE_BYTES: usize = 64 << 20;
 
 /// Number of bytes of queued changes that a query or the periodic job applies each time it takes the write lock.
@@ -28,9 +30,6 @@ const PERIODIC_TIME_LIMIT: Duration = Duration::from_millis(10);
 
 /// How long a writer waits for the lock before it checks again whether a query has taken it.
 const WRITER_RETRY_INTERVAL: Duration = Duration::from_micros(200);
-
-/// How long a query waits for the write lock before it checks whether another thread has applied the queued changes.
-const QUERY_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A partition with its lock and its queue of changes. The alignment prevents false sharing between partitions.
 #[derive(Debug)]
@@ -45,15 +44,16 @@ pub(crate) struct SharedPartition {
     pub(crate) max_queued_bytes: AtomicUsize,
     /// The number of queries that hold the read lock.
     running_queries: AtomicUsize,
-    /// The number of writers that wait for the lock because the queue is full.
-    blocked_writers: Arc<AtomicUsize>,
+    versions: Arc<IndexVersions>,
+    /// The versions of the running commits that have begun in this partition.
+    commits: Mutex<SmallVec<[u64; 4]>>,
+    commit_ended: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct ChangeQueue {
-    changes: VecDeque<IndexChange>,
-    /// The total number of changes dequeued so far.
-    taken: u64,
+    /// Each change with the version of its commit.
+    changes: VecDeque<(u64, IndexChange)>,
     /// Keeps the changes from evicting keys, because only a slow query makes them pile up.
     charge: MemoryCharge,
 }
@@ -62,64 +62,102 @@ struct ChangeQueue {
 struct RunningQueryGuard<'a>(&'a AtomicUsize);
 
 impl SharedPartition {
-    pub(crate) fn new(definition: &Arc<IndexDefinition>, max_queued_bytes: usize) -> Self {
+    pub(crate) fn new(definition: &Arc<IndexDefinition>, versions: &Arc<IndexVersions>) -> Self {
         Self {
             definition: RwLock::new(Arc::clone(definition)),
             content: RwLock::new(PartitionContent::new(Arc::clone(definition))),
             queue: Mutex::default(),
             queued_bytes: AtomicUsize::new(0),
-            max_queued_bytes: AtomicUsize::new(max_queued_bytes),
+            max_queued_bytes: AtomicUsize::new(MAX_QUEUE_BYTES),
             running_queries: AtomicUsize::new(0),
-            blocked_writers: Arc::default(),
+            versions: Arc::clone(versions),
+            commits: Mutex::default(),
+            commit_ended: Condvar::new(),
         }
     }
 
-    /// Applies `change`, or queues it if a query holds the lock. May wait for other writers. If the queue is full,
-    /// interrupts the running queries and waits for them to stop.
-    pub(crate) fn submit(&self, change: IndexChange) {
-        let mut content = self.lock_unless_queried();
-        if let Some(content) = &mut content
+    /// Lists a new commit as running, and returns its version.
+    pub(crate) fn begin_commit(&self) -> u64 {
+        // Take the version under the lock, so that a view with a higher version finds the commit in the list.
+        let mut commits = self.commits.lock();
+        let version = self.versions.for_commit();
+        commits.push(version);
+        version
+    }
+
+    pub(crate) fn end_commit(&self, version: u64) {
+        let mut commits = self.commits.lock();
+        if let Some(position) = commits.iter().position(|&other| other == version) {
+            commits.swap_remove(position);
+        }
+        drop(commits);
+        self.commit_ended.notify_all();
+    }
+
+    /// Waits until no listed commit has a lower version than `version`.
+    pub(crate) fn await_commits(&self, version: u64, deadline: &QueryDeadline) -> Result<(), QueryTimeout> {
+        let mut commits = self.commits.lock();
+        while commits.iter().any(|&other| other < version) {
+            deadline.check()?;
+            self.commit_ended.wait_for(&mut commits, DEADLINE_CHECK_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Applies a change of the commit `version`, or queues it behind the open view. May wait for other writers. If the
+    /// queue is full, interrupts the view's queries and waits for them to stop.
+    pub(crate) fn submit(&self, change: IndexChange, version: u64) {
+        if !self.versions.is_held(version)
             && self.queued_bytes() == 0
+            && let Some(mut content) = self.lock_unless_queried()
         {
             return content.apply(change);
         }
-        let bytes = change.bytes();
-        if self.enqueue(change) > self.max_queued_bytes.load(Ordering::Relaxed) && content.is_none() {
-            content = Some(self.interrupt_queries());
-        }
-        if let Some(content) = &mut content {
-            // Each writer applies more bytes than it has queued, so the queue shrinks.
-            self.apply_queued(content, 2 * bytes);
+        // Each writer applies more bytes than it has queued, so the queue shrinks whenever no view holds it.
+        let mut owed_bytes = 2 * change.bytes();
+        self.enqueue(change, version);
+        while owed_bytes > 0
+            && let Some(oldest) = self.oldest_version()
+        {
+            let is_full = self.queued_bytes() > self.max_queued_bytes.load(Ordering::Relaxed);
+            let content = match (self.versions.is_held(oldest), is_full) {
+                (true, false) => return,
+                (true, true) => {
+                    self.versions.interrupt(oldest);
+                    continue;
+                }
+                (false, false) => self.lock_unless_queried(),
+                (false, true) => self.content.try_write_for(WRITER_RETRY_INTERVAL),
+            };
+            match content {
+                Some(mut content) => owed_bytes = self.apply_queued(&mut content, owed_bytes),
+                None if is_full => {}
+                None => return,
+            }
         }
     }
 
-    /// Takes the write lock if it is free and no change is queued. The content then reflects every earlier change.
-    pub(crate) fn lock_if_idle(&self) -> Option<RwLockWriteGuard<'_, PartitionContent>> {
-        self.content.try_write().filter(|_| self.queued_bytes() == 0)
+    /// Takes the write lock if the commit `version` may change the content at once.
+    pub(crate) fn lock_if_idle(&self, version: u64) -> Option<RwLockWriteGuard<'_, PartitionContent>> {
+        let is_idle = !self.versions.is_held(version) && self.queued_bytes() == 0;
+        is_idle.then(|| self.content.try_write())?
     }
 
-    /// Applies the changes that were queued before this call.
+    /// Applies the queued changes that the open view does not hold.
     pub(crate) fn catch_up(&self, deadline: &QueryDeadline) -> Result<(), QueryTimeout> {
-        if self.queued_bytes() == 0 {
-            return Ok(());
-        }
-        let target = {
-            let queue = self.queue.lock();
-            queue.taken + queue.changes.len() as u64
-        };
-        while self.queue.lock().taken < target {
+        while self.has_applicable_changes() {
             deadline.check()?;
-            if let Some(mut content) = self.content.try_write_for(QUERY_RETRY_INTERVAL) {
+            if let Some(mut content) = self.content.try_write_for(DEADLINE_CHECK_INTERVAL) {
                 self.apply_queued(&mut content, BATCH_BYTES);
             }
         }
         Ok(())
     }
 
-    /// Applies queued changes until the queue is empty, the lock is busy, or the time limit is reached.
+    /// Applies queued changes until the rest is held, the lock is busy, or the time limit is reached.
     pub(crate) fn catch_up_if_idle(&self) {
         let start = Instant::now();
-        while self.queued_bytes() > 0
+        while self.has_applicable_changes()
             && start.elapsed() < PERIODIC_TIME_LIMIT
             && let Some(mut content) = self.content.try_write()
         {
@@ -127,12 +165,11 @@ impl SharedPartition {
         }
     }
 
-    /// Runs `query` under the read lock. `query` must use the deadline passed to it, because only that deadline reports
-    /// an interruption by blocked writers.
+    /// Runs `query` under the read lock.
     pub(crate) fn read<T>(
         &self,
         deadline: &QueryDeadline,
-        query: impl FnOnce(&PartitionContent, &QueryDeadline) -> Result<T, QueryTimeout>,
+        query: impl FnOnce(&PartitionContent) -> Result<T, QueryTimeout>,
     ) -> Result<T, QueryTimeout> {
         deadline.check()?;
         let content = match deadline.end() {
@@ -141,7 +178,7 @@ impl SharedPartition {
         };
         self.running_queries.fetch_add(1, Ordering::Relaxed);
         let _running = RunningQueryGuard(&self.running_queries);
-        query(&content, &deadline.interrupted_by(&self.blocked_writers))
+        query(&content)
     }
 
     /// Runs a short function under the read lock, without waiting for queries.
@@ -188,27 +225,32 @@ impl SharedPartition {
         content
     }
 
-    fn interrupt_queries(&self) -> RwLockWriteGuard<'_, PartitionContent> {
-        self.blocked_writers.fetch_add(1, Ordering::Relaxed);
-        let content = self.content.write();
-        self.blocked_writers.fetch_sub(1, Ordering::Relaxed);
-        content
+    fn has_applicable_changes(&self) -> bool {
+        self.queued_bytes() > 0
+            && (self.oldest_version()).is_some_and(|oldest| !self.versions.is_held(oldest))
     }
 
-    /// Appends `change` to the queue. Returns the new size of the queue in bytes.
-    fn enqueue(&self, change: IndexChange) -> usize {
+    fn oldest_version(&self) -> Option<u64> {
+        self.queue.lock().changes.front().map(|(version, _)| *version)
+    }
+
+    fn enqueue(&self, change: IndexChange, version: u64) {
         let bytes = change.bytes();
         let mut queue = self.queue.lock();
-        queue.changes.push_back(change);
+        // A commit that began before the view was opened overtakes the changes that the view holds.
+        let position = queue.changes.partition_point(|(other, _)| *other <= version);
+        queue.changes.insert(position, (version, change));
         let total = self.queued_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
         queue.charge.set(total as u64);
-        total
     }
 
+    /// Removes the oldest change, unless the open view holds it.
     fn dequeue(&self) -> Option<IndexChange> {
         let mut queue = self.queue.lock();
-        let change = queue.changes.pop_front()?;
-        queue.taken += 1;
+        if self.versions.is_held(queue.changes.front()?.0) {
+            return None;
+        }
+        let (_, change) = queue.changes.pop_front()?;
         if queue.changes.is_empty() {
             queue.changes.shrink_to(16);
         }
@@ -217,14 +259,16 @@ impl SharedPartition {
         Some(change)
     }
 
-    /// Applies queued changes, oldest first, until their total size reaches `bytes` or the queue is empty.
-    fn apply_queued(&self, content: &mut PartitionContent, mut bytes: usize) {
+    /// Applies queued changes, oldest first, until their total size reaches `bytes`. Returns the bytes that are left if
+    /// no more changes can be applied.
+    fn apply_queued(&self, content: &mut PartitionContent, mut bytes: usize) -> usize {
         while bytes > 0
             && let Some(change) = self.dequeue()
         {
             bytes = bytes.saturating_sub(change.bytes());
             content.apply(change);
         }
+        bytes
     }
 
     fn queued_bytes(&self) -> usize {
@@ -237,6 +281,3 @@ impl Drop for RunningQueryGuard<'_> {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
-
-#[cfg(test)]
-mod tests;

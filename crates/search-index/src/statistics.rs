@@ -1,4 +1,4 @@
-//! The result of a query's first pass: the index-wide counts needed for scoring and pattern expansion.
+//! The result of a query's first pass: the index-wide counts needed for scoring.
 //!
 //! Must not know: partitions.
 
@@ -16,8 +16,8 @@ pub struct SearchStatistics {
     pub(crate) documents: u64,
     /// The sum of [`scaled_length`] over all documents.
     pub(crate) total_length: u64,
-    /// One entry for each term matcher of the query, from left to right.
-    pub(crate) matchers: Vec<FormCounts>,
+    /// One entry for each word and pattern of the query's text conditions, from left to right.
+    pub(crate) words: Vec<FormCounts>,
 }
 
 /// Maps each form that a matcher accepts to the number of documents that contain it.
@@ -34,6 +34,8 @@ pub(crate) enum WordForm {
     Sound(Box<[u8]>),
     /// A term that a prefix, suffix, infix, wildcard or fuzzy term expands to.
     Expansion(Box<[u8]>),
+    /// All the terms of a pattern that have no [`Self::Expansion`] of their own.
+    FurtherExpansions,
 }
 
 impl SearchStatistics {
@@ -41,10 +43,10 @@ impl SearchStatistics {
     pub fn merge(&mut self, other: Self) {
         self.documents = self.documents.saturating_add(other.documents);
         self.total_length = self.total_length.saturating_add(other.total_length);
-        if self.matchers.len() < other.matchers.len() {
-            self.matchers.resize_with(other.matchers.len(), FormCounts::new);
+        if self.words.len() < other.words.len() {
+            self.words.resize_with(other.words.len(), FormCounts::new);
         }
-        for (ours, theirs) in self.matchers.iter_mut().zip(other.matchers) {
+        for (ours, theirs) in self.words.iter_mut().zip(other.words) {
             for (form, count) in theirs {
                 let total = ours.entry(form).or_default();
                 *total = total.saturating_add(count);
@@ -56,12 +58,6 @@ impl SearchStatistics {
     pub(crate) fn average_length(&self) -> f64 {
         self.total_length as f64 / LENGTH_SCALE / self.documents.max(1) as f64
     }
-
-    /// Returns `true` if a matcher expands to more than `limit` terms.
-    pub(crate) fn exceeds_expansions(&self, limit: usize) -> bool {
-        let mut beyond_limit = self.matchers.iter().filter_map(|forms| forms.keys().nth(limit));
-        beyond_limit.any(|form| matches!(form, WordForm::Expansion(_)))
-    }
 }
 
 impl WordForm {
@@ -70,6 +66,7 @@ impl WordForm {
             Self::Term(text) | Self::Stem { stem: text, .. } | Self::Sound(text) | Self::Expansion(text) => {
                 text
             }
+            Self::FurtherExpansions => b"*",
         }
     }
 

@@ -8,14 +8,15 @@ use crate::analysis::{Language, phonetic_code, stem};
 use crate::schema::TextOptions;
 use crate::tree::TermMatcher;
 
-/// Maximum length of a term that a wildcard can match, in bytes. It is limited because a single comparison may take
+/// Maximum number of steps for comparing a wildcard pattern with one term. It is limited because a comparison may take
 /// quadratic time and cannot be interrupted.
-const MAX_WILDCARD_TERM_BYTES: usize = 16 << 10;
+pub const MAX_WILDCARD_STEPS: usize = 1 << 25;
 
 impl TermMatcher {
     /// Returns `true` if `candidate`, a normalized term or tag, matches. Stems and phonetic codes are not compared.
-    pub fn matches(&self, candidate: &[u8]) -> bool {
-        match self {
+    /// Returns `None` if a wildcard pattern needs more than [`MAX_WILDCARD_STEPS`].
+    pub fn try_matches(&self, candidate: &[u8]) -> Option<bool> {
+        Some(match self {
             Self::Exact(term) => **term == *candidate,
             Self::Expanded { term, synonyms, .. } => {
                 **term == *candidate || synonyms.iter().any(|synonym| **synonym == *candidate)
@@ -26,11 +27,15 @@ impl TermMatcher {
             Self::Infix(infix) => {
                 infix.len() <= candidate.len() && memchr::memmem::find(candidate, infix).is_some()
             }
-            Self::Wildcard(pattern) => {
-                candidate.len() <= MAX_WILDCARD_TERM_BYTES && wildcard_matches(pattern, candidate)
-            }
+            Self::Wildcard(pattern) => wildcard_matches(pattern, candidate)?,
             Self::Fuzzy(term, limit) => edit_distance(term, candidate, *limit).is_some(),
-        }
+        })
+    }
+
+    /// Works like [`Self::try_matches`], but counts too many steps as a mismatch. The index has already compared the
+    /// words of a hit, and the query has failed if one needed too many.
+    pub fn matches(&self, candidate: &[u8]) -> bool {
+        self.try_matches(candidate) == Some(true)
     }
 
     /// Estimates the worst-case number of byte comparisons that [`Self::matches`] needs to test
@@ -139,12 +144,13 @@ fn character_bytes(text: &[u8]) -> usize {
 }
 
 /// Returns `true` if `pattern` matches all of `text`. On a mismatch, it backtracks only to the most recent `*`, which
-/// consumes one more character. Backtracking to an earlier `*` could not produce a match.
-fn wildcard_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+/// consumes one more character. Backtracking to an earlier `*` could not produce a match. Returns `None` after
+/// [`MAX_WILDCARD_STEPS`].
+fn wildcard_matches(mut pattern: &[u8], mut text: &[u8]) -> Option<bool> {
     let mut last_star = None;
-    loop {
+    for _ in 0..MAX_WILDCARD_STEPS {
         match (pattern, text) {
-            ([b'*'], _) | ([], []) => return true,
+            ([b'*'], _) | ([], []) => return Some(true),
             ([b'*', rest @ ..], _) => {
                 pattern = rest;
                 last_star = Some((rest, text));
@@ -165,11 +171,12 @@ fn wildcard_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
             _ => {}
         }
         let Some((after_star, skipped @ [_, ..])) = last_star else {
-            return false;
+            return Some(false);
         };
         (pattern, text) = (after_star, &skipped[character_bytes(skipped)..]);
         last_star = Some((pattern, text));
     }
+    None
 }
 
 #[cfg(test)]
@@ -219,16 +226,8 @@ mod tests {
 
     #[test]
     fn many_stars_do_not_take_exponential_time() {
-        assert!(!wildcard_matches(
-            format!("{}b", "*a".repeat(200)).as_bytes(),
-            &[b'a'; 1000]
-        ));
-    }
-
-    #[test]
-    fn a_wildcard_does_not_match_a_very_long_term() {
-        let matches = |bytes| TermMatcher::Wildcard(b"a*"[..].into()).matches(&vec![b'a'; bytes]);
-        assert!(matches(16 << 10) && !matches((16 << 10) + 1));
+        let pattern = format!("{}b", "*a".repeat(200));
+        assert_eq!(wildcard_matches(pattern.as_bytes(), &[b'a'; 1000]), Some(false));
     }
 
     #[test]

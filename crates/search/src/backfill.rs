@@ -185,7 +185,14 @@ fn scan_step(
         while let Some(key) = cursor.keys.pop() {
             let hash = engine.keyspace.hash(&key);
             let max_bytes = key_budget(engine.command_memory_limit(), catalog.indexes_for(&key).count());
-            index.update(&key, hash.slot, find_entry(locked, &key, hash), max_bytes);
+            let commit = index.documents().begin_commit(hash.slot);
+            index.update(
+                &commit,
+                &key,
+                hash.slot,
+                find_entry(locked, &key, hash),
+                max_bytes,
+            );
             if Instant::now() >= end {
                 break;
             }

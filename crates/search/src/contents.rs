@@ -12,6 +12,8 @@ use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::history::OpenHistories;
+
 /// Maximum number of partitions of an index (ADR 0044).
 const MAX_PARTITIONS: usize = 8;
 /// Maximum length of the key name and of the error message recorded for an indexing failure, in bytes.
@@ -31,6 +33,10 @@ pub(crate) struct IndexContents {
     /// The monotonic time of the last query or write, in ms. It is maintained only for a TEMPORARY index.
     pub last_used_ms: AtomicI64,
     pub failures: Mutex<IndexingFailures>,
+    pub histories: OpenHistories,
+    /// Odd while the documents may contain a part of a transaction. That transaction holds all shards. Modified only
+    /// while a shard is locked.
+    pub partial_commits: AtomicU64,
     /// The number of vectors that got their links from a saved graph.
     pub restored_vectors: AtomicU64,
 }
@@ -53,6 +59,8 @@ impl IndexContents {
             uses: AtomicU64::new(0),
             last_used_ms: AtomicI64::new(engine.steady_ms()),
             failures: Mutex::default(),
+            histories: OpenHistories::default(),
+            partial_commits: AtomicU64::new(0),
             restored_vectors: AtomicU64::new(0),
         }
     }

@@ -5,7 +5,7 @@
 //! Must not know: commands, files.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_engine::Engine;
@@ -20,6 +20,7 @@ use smallvec::SmallVec;
 use crate::catalog::SearchCatalog;
 use crate::distributed::SearchCluster;
 use crate::entries::{CatalogEntries, CatalogEntryKind};
+use crate::history::{self, OldValueObserver};
 use crate::jobs::SearchJobs;
 use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
 use crate::progress::BuildReason;
@@ -31,6 +32,7 @@ pub(crate) struct CatalogKeeper {
     engine: Weak<Engine>,
     this: Weak<Self>,
     pub jobs: Arc<SearchJobs>,
+    pub observer: Arc<OldValueObserver>,
     /// Set on a cluster node, where definitions are added and removed only through the cluster.
     pub cluster: OnceLock<Weak<dyn SearchCluster>>,
     /// The number of times that the indexed database has been flushed or replaced.
@@ -61,6 +63,7 @@ impl CatalogKeeper {
             this: Weak::clone(this),
             engine: Arc::downgrade(engine),
             jobs: Arc::default(),
+            observer: OldValueObserver::new(Weak::clone(this)),
             cluster: OnceLock::new(),
             data_version: AtomicU64::new(0),
             changing: Mutex::default(),
@@ -152,6 +155,8 @@ impl ChangeListener for CatalogKeeper {
         // A transaction or script may have written a key many times.
         keys.sort_unstable();
         keys.dedup();
+        // One commit per index, so that a query sees all of these keys or none.
+        let mut commits = BTreeMap::new();
         for key in keys {
             let indexes: SmallVec<[_; 4]> = catalog.indexes_for(key).collect();
             if !indexes.is_empty() {
@@ -159,9 +164,19 @@ impl ChangeListener for CatalogKeeper {
                 let entry = find_entry(context.locked, key, hash);
                 let max_bytes = key_budget(context.memory_limit_bytes, indexes.len());
                 for index in indexes {
-                    index.update(key, hash.slot, entry, max_bytes);
+                    let commit = commits.entry(Arc::as_ptr(index)).or_insert_with(|| {
+                        if context.is_partial {
+                            index.contents.partial_commits.fetch_or(1, SeqCst);
+                        }
+                        index.documents().begin_commit(hash.slot)
+                    });
+                    index.contents.histories.commit(key, commit.version());
+                    index.update(commit, key, hash.slot, entry, max_bytes);
                 }
             }
+        }
+        if !commits.is_empty() {
+            history::end_change();
         }
     }
 

@@ -7,7 +7,7 @@
 //! | a key becomes a document | `keeper` (writes), `backfill` (existing keys), `reader` |
 //! | the catalog and the HNSW graphs are saved and loaded | `saved` |
 //! | a command reaches the other nodes of a cluster | `distributed` |
-//! | a query is answered | `run` |
+//! | a query is answered | `run`, `history` |
 //!
 //! Must not know: files, replicas, the cluster bus.
 
@@ -23,6 +23,7 @@ mod deletion;
 mod distributed;
 mod draft;
 mod entries;
+mod history;
 mod inspect;
 mod jobs;
 mod keeper;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::Engine;
 use holdfast_engine::session::ServerError;
-use holdfast_search_index::{SavedGraphs, SearchIndex, SourceDocument};
+use holdfast_search_index::{IndexCommit, SavedGraphs, SearchIndex, SourceDocument};
 use holdfast_search_query::schema::IndexDefinition;
 use holdfast_search_query::synonyms::Synonyms;
 use holdfast_storage::encoding::entry::Entry;
@@ -163,8 +163,15 @@ impl LiveIndex {
 
     /// Adds, updates or removes the document for `key`, which must match one of the index's prefixes. `entry` is `None`
     /// if the key does not exist. The key is not indexed if it may need more than `max_bytes`.
-    pub(crate) fn update(&self, key: &[u8], slot: u16, entry: Option<&Entry>, max_bytes: usize) {
-        let put = |document: &SourceDocument<'_>| self.documents().put_within(document, max_bytes);
+    pub(crate) fn update(
+        &self,
+        commit: &IndexCommit<'_>,
+        key: &[u8],
+        slot: u16,
+        entry: Option<&Entry>,
+        max_bytes: usize,
+    ) {
+        let put = |document: &SourceDocument<'_>| commit.put(document, max_bytes);
         let read = |entry| {
             self.reader
                 .read(&self.definition, (entry, slot), BEFORE_ANY_EXPIRY_MS, put)
@@ -173,10 +180,10 @@ impl LiveIndex {
             Some(Ok(Ok(()))) => self.reset_idle_time(),
             Some(Ok(Err(error))) => self.contents.note_failure(key, &error.message),
             Some(Err(error)) => {
-                self.documents().remove(key, slot);
+                commit.remove(key, slot);
                 self.contents.note_failure(key, &error.message);
             }
-            None => self.documents().remove(key, slot),
+            None => commit.remove(key, slot),
         }
     }
 }

@@ -42,6 +42,7 @@ pub use arguments::QueryEnvironment;
 pub(crate) use cursors::CursorTable;
 pub use error::QueryError;
 pub use local::QueryScope;
+pub(crate) use local::lock_shard;
 pub use parsed::QueryCommand;
 pub use request::{PartialResult, QueryRequest};
 pub use settings::QuerySettings;

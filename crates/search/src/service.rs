@@ -151,6 +151,7 @@ impl SearchService {
     /// Runs the periodic work. Called once per cron tick.
     pub fn cron(self: &Arc<Self>, w: &mut Worker) {
         self.cursors.remove_expired();
+        self.keeper.observer.stop_if_idle(&self.catalog(), w.steady_ms);
         self.keeper.jobs.start_thread(&self.engine);
         let max_queued_bytes = meter::total_limit(&self.engine) / QUEUE_LIMIT_DIVISOR;
         for index in self.catalog().indexes() {

@@ -7,6 +7,7 @@ mod hybrid;
 mod languages;
 mod limits;
 mod options;
+mod transfers;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;

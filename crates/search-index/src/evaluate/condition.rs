@@ -9,10 +9,11 @@ use holdfast_search_query::tree::{Proximity, QueryNode, TermMatcher, VectorRange
 use roaring::RoaringBitmap;
 
 use super::forms::{named_forms, searched_fields};
+use super::patterns::{KnownExpansions, PatternTerms, expand, nearest_words};
 use super::scoring::inverse_document_frequency;
 use super::term_set::{TermSet, WeightedForm};
 use crate::geohash::covering_ranges;
-use crate::statistics::FormCounts;
+use crate::statistics::{FormCounts, WordForm};
 use crate::store::{DocumentId, IdCollector, NumberField, PartitionContent, order_key};
 use crate::{QueryDeadline, QueryTimeout, SearchPlan, SearchStatistics};
 
@@ -49,10 +50,11 @@ pub(super) type RangeDistances = foldhash::HashMap<DocumentId, f64>;
 pub(super) struct ConditionBinder<'a, 'q> {
     content: &'a PartitionContent,
     plan: &'q SearchPlan,
-    documents: u64,
+    statistics: &'q SearchStatistics,
     expansion_limit: usize,
-    /// The document counts of the term matchers that have not been bound yet, in query order.
-    counts: std::slice::Iter<'q, FormCounts>,
+    known_expansions: KnownExpansions,
+    /// The number of words and patterns of text conditions that have been bound.
+    bound_words: usize,
     deadline: &'q QueryDeadline,
     /// The results of each vector range clause that returns its distance under a name (`$YIELD_DISTANCE_AS`).
     pub(super) distances: Vec<RangeDistances>,
@@ -63,14 +65,16 @@ impl<'a, 'q> ConditionBinder<'a, 'q> {
         content: &'a PartitionContent,
         plan: &'q SearchPlan,
         statistics: &'q SearchStatistics,
+        known_expansions: KnownExpansions,
         deadline: &'q QueryDeadline,
     ) -> Self {
         Self {
             content,
             plan,
-            documents: statistics.documents,
+            statistics,
             expansion_limit: plan.expansion_limit(),
-            counts: statistics.matchers.iter(),
+            known_expansions,
+            bound_words: 0,
             deadline,
             distances: Vec::new(),
         }
@@ -85,9 +89,9 @@ impl<'a, 'q> ConditionBinder<'a, 'q> {
             QueryNode::Nothing => BoundCondition::Nothing,
             QueryNode::Text { fields, matcher } => {
                 let fields = searched_fields(content, fields);
-                BoundCondition::Words(self.terms(fields, std::slice::from_ref(matcher))?)
+                BoundCondition::Words(self.word(fields, matcher)?)
             }
-            QueryNode::Tag { field, matchers } => BoundCondition::Tags(self.terms(&[*field], matchers)?),
+            QueryNode::Tag { field, matchers } => BoundCondition::Tags(self.tags(*field, matchers)?),
             QueryNode::Intersection { children, proximity } => {
                 let proximity = proximity.filter(|_| !content.definition().flags.no_offsets);
                 BoundCondition::Intersection(self.bind_all(children)?, proximity)
@@ -119,24 +123,56 @@ impl<'a, 'q> ConditionBinder<'a, 'q> {
         nodes.iter().map(|node| self.bind(node)).collect()
     }
 
-    fn terms(&mut self, fields: &[FieldId], matchers: &[TermMatcher]) -> Result<TermSet<'a>, QueryTimeout> {
+    fn word(&mut self, fields: &[FieldId], matcher: &TermMatcher) -> Result<TermSet<'a>, QueryTimeout> {
         static NO_COUNTS: FormCounts = FormCounts::new();
-        let mut weighted = Vec::new();
-        for matcher in matchers {
-            let counts = self.counts.next().unwrap_or(&NO_COUNTS);
-            let forms = named_forms(matcher, self.plan.query.language)
-                .unwrap_or_else(|| counts.keys().take(self.expansion_limit).cloned().collect());
+        let position = self.bound_words;
+        self.bound_words += 1;
+        let counts = self.statistics.words.get(position).unwrap_or(&NO_COUNTS);
+        let count = |form: &WordForm| counts.get(form).copied().unwrap_or_default();
+        let weigh = |form, matching| {
+            let idf = |scorer| inverse_document_frequency(scorer, self.statistics.documents, matching);
+            let idf = self.plan.scorer.map_or(0.0, idf);
+            WeightedForm { form, idf }
+        };
+        let weigh_by_count = |form| {
+            let matching = count(&form);
+            weigh(form, matching)
+        };
+        let mut terms = PatternTerms::new();
+        if let Some(forms) = named_forms(matcher, self.plan.query.language) {
             self.deadline.spend(forms.len())?;
-            weighted.extend(forms.into_iter().map(|form| {
-                let matching = counts.get(&form).copied().unwrap_or_default();
-                let idf = |scorer| inverse_document_frequency(scorer, self.documents, matching);
-                WeightedForm {
-                    form,
-                    idf: self.plan.scorer.map_or(0.0, idf),
-                }
-            }));
+            let forms = forms.into_iter().map(weigh_by_count).collect();
+            return TermSet::new(self.content, fields, forms, &terms, self.deadline);
         }
-        TermSet::new(self.content, fields, weighted, self.deadline)
+        match self.known_expansions.remove(&position) {
+            Some(known) => terms = known,
+            None => expand(self.content, fields, matcher, self.deadline, &mut terms)?,
+        }
+        let words = counts.keys().map(WordForm::text);
+        let nearest = nearest_words(matcher, words, self.expansion_limit, self.deadline)?.into_iter();
+        let mut forms: Vec<_> =
+            (nearest.map(|word| weigh_by_count(WordForm::Expansion(word.into())))).collect();
+        // The further words count as one word that is as common as the most common of the nearest words.
+        let highest_count = forms.iter().map(|weighted| count(&weighted.form)).max();
+        forms.push(weigh(
+            WordForm::FurtherExpansions,
+            highest_count.unwrap_or_default(),
+        ));
+        TermSet::new(self.content, fields, forms, &terms, self.deadline)
+    }
+
+    fn tags(&self, field: FieldId, matchers: &[TermMatcher]) -> Result<TermSet<'a>, QueryTimeout> {
+        let (mut forms, mut terms) = (Vec::new(), PatternTerms::new());
+        for matcher in matchers {
+            self.deadline.spend(1)?;
+            match named_forms(matcher, self.plan.query.language) {
+                Some(named) => forms.extend(named),
+                None => expand(self.content, &[field], matcher, self.deadline, &mut terms)?,
+            }
+        }
+        forms.push(WordForm::FurtherExpansions);
+        let forms = forms.into_iter().map(|form| WeightedForm { form, idf: 0.0 });
+        TermSet::new(self.content, &[field], forms.collect(), &terms, self.deadline)
     }
 
     fn numbers(

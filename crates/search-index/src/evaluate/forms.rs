@@ -1,84 +1,66 @@
 //! The first pass of a query: finds the terms that each matcher accepts, and counts the documents that contain them.
 
-use std::collections::BTreeSet;
-
 use holdfast_search_query::analysis::{Language, phonetic_code, stem};
 use holdfast_search_query::schema::FieldId;
 use holdfast_search_query::tree::{QueryNode, TermMatcher};
 use smallvec::SmallVec;
 
-use crate::short_bytes::ShortBytes;
+use super::patterns::{KnownExpansions, PatternTerms, expand, nearest_words};
 use crate::statistics::{FormCounts, WordForm};
 use crate::store::{PartitionContent, Postings, TermField, TermId};
 use crate::{QueryDeadline, QueryTimeout, SearchPlan, SearchStatistics};
 
-/// Computes the query's statistics for one partition. The caller merges the results of all partitions.
+/// Computes the query's statistics for one partition. The caller merges the results of all partitions. Also returns the
+/// terms of the patterns, so that the second pass need not search for them again.
 pub(crate) fn partition_statistics(
     content: &PartitionContent,
     plan: &SearchPlan,
     deadline: &QueryDeadline,
-) -> Result<SearchStatistics, QueryTimeout> {
-    // Keep one term more than the limit, to detect that an expansion was truncated.
-    let kept = plan.expansion_limit().saturating_add(1);
-    let count = |fields: &[FieldId], matcher: &TermMatcher, scored: bool| {
+) -> Result<(SearchStatistics, KnownExpansions), QueryTimeout> {
+    let (mut words, mut expansions) = (Vec::new(), KnownExpansions::new());
+    let limit = plan.expansion_limit();
+    let mut pending = vec![(&plan.query.root, false)];
+    while let Some((node, is_negated)) = pending.pop() {
         deadline.spend(1)?;
-        match named_forms(matcher, plan.query.language) {
-            None => count_expansions(content, fields, matcher, kept, deadline),
-            Some(forms) if scored => count_documents(content, content.text_fields(), forms, deadline),
-            Some(_) => Ok(FormCounts::new()),
-        }
-    };
-    let mut matchers = Vec::new();
-    let mut pending = vec![&plan.query.root];
-    while let Some(node) = pending.pop() {
         if let QueryNode::Text { fields, matcher } = node {
-            matchers.push(count(
-                searched_fields(content, fields),
-                matcher,
-                plan.scorer.is_some(),
-            )?);
-        } else if let QueryNode::Tag {
-            field,
-            matchers: tags,
-        } = node
-        {
-            for matcher in tags {
-                matchers.push(count(&[*field], matcher, false)?);
-            }
+            words.push(match named_forms(matcher, plan.query.language) {
+                _ if is_negated => FormCounts::new(),
+                Some(forms) => count_documents(content, content.text_fields(), forms, deadline)?,
+                None => {
+                    let fields = searched_fields(content, fields);
+                    let (counts, terms) = count_words(content, fields, matcher, limit, deadline)?;
+                    expansions.insert(words.len(), terms);
+                    counts
+                }
+            });
         }
-        pending.extend(node.children().iter().rev());
+        let is_negated = is_negated || matches!(node, QueryNode::Not(_));
+        pending.extend(node.children().iter().rev().map(|child| (child, is_negated)));
     }
-    Ok(SearchStatistics {
+    let statistics = SearchStatistics {
         documents: content.documents().len() as u64,
         total_length: content.documents().total_length(),
-        matchers,
-    })
+        words,
+    };
+    Ok((statistics, expansions))
 }
 
-/// Expands `pattern` to the first `limit` matching terms in byte order, and counts the documents that contain each.
-///
-/// A term that is among the first `limit` of the whole index is also among the first `limit` of every partition that
-/// contains it. Its merged count therefore does not depend on the number of partitions.
-pub(crate) fn count_expansions(
+/// Counts the documents that contain each of the `limit` words nearest to `pattern`. Also returns all of its terms.
+pub(crate) fn count_words(
     content: &PartitionContent,
     fields: &[FieldId],
     pattern: &TermMatcher,
     limit: usize,
     deadline: &QueryDeadline,
-) -> Result<FormCounts, QueryTimeout> {
-    let mut first = FirstTerms {
-        terms: BTreeSet::new(),
-        limit,
-    };
-    for field in fields.iter().filter_map(|&field| content.terms(field)) {
-        deadline.spend(1)?;
-        first.scan(field, pattern, deadline)?;
-    }
-    let forms = first
-        .terms
-        .iter()
-        .map(|&term| WordForm::Expansion((**term).into()));
-    count_documents(content, fields, forms, deadline)
+) -> Result<(FormCounts, PatternTerms), QueryTimeout> {
+    let mut terms = PatternTerms::new();
+    expand(content, fields, pattern, deadline, &mut terms)?;
+    let words = (terms.iter())
+        .filter_map(|(&field, ids)| Some((content.terms(field)?.dictionary(), ids)))
+        .flat_map(|(dictionary, ids)| ids.iter().map(move |&id| &**dictionary.text(id)));
+    let nearest = nearest_words(pattern, words, limit, deadline)?;
+    let forms = nearest.into_iter().map(|word| WordForm::Expansion(word.into()));
+    Ok((count_documents(content, fields, forms, deadline)?, terms))
 }
 
 /// Returns the forms to search for a word: the word itself, and any stem, synonyms and phonetic code. Returns `None`
@@ -123,6 +105,7 @@ pub(super) fn terms_of(field: &TermField, form: &WordForm) -> SmallVec<[TermId; 
             let by_sound = dictionary.by_sound().into_iter();
             by_sound.flat_map(|terms| terms.equal_to(code)).collect()
         }
+        WordForm::FurtherExpansions => SmallVec::new(),
     }
 }
 
@@ -156,47 +139,4 @@ fn count_documents(
         counts.insert(form, count);
     }
     Ok(counts)
-}
-
-/// Collects the first `limit` terms, in byte order, that match a pattern.
-struct FirstTerms<'a> {
-    terms: BTreeSet<&'a ShortBytes>,
-    limit: usize,
-}
-
-impl<'a> FirstTerms<'a> {
-    fn scan(
-        &mut self,
-        field: &'a TermField,
-        pattern: &TermMatcher,
-        deadline: &QueryDeadline,
-    ) -> Result<(), QueryTimeout> {
-        let dictionary = field.dictionary();
-        if let TermMatcher::Suffix(suffix) = pattern
-            && let Some(ids) = dictionary.ending_with(suffix)
-        {
-            for id in ids {
-                deadline.spend(1)?;
-                self.add(dictionary.text(id));
-            }
-            return Ok(());
-        }
-        for (term, _) in dictionary.by_text().starting_with(pattern.required_prefix()) {
-            if self.terms.len() == self.limit && self.terms.last() <= Some(&term) {
-                break;
-            }
-            deadline.spend(1 + pattern.work(term) / 16)?;
-            if pattern.matches(term) {
-                self.add(term);
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds a matching term. Ignores the empty term, because it marks an empty value and is not a word.
-    fn add(&mut self, term: &'a ShortBytes) {
-        if !term.is_empty() && self.terms.insert(term) && self.terms.len() > self.limit {
-            self.terms.pop_last();
-        }
-    }
 }

@@ -169,7 +169,7 @@ impl<'a> MergedHits<'a> {
         Ok(())
     }
 
-    pub(crate) fn finish(self, expansions_truncated: bool) -> SearchHits {
+    pub(crate) fn finish(self) -> SearchHits {
         let PartitionHits {
             mut total,
             mut hits,
@@ -193,7 +193,6 @@ impl<'a> MergedHits<'a> {
         SearchHits {
             total,
             hits,
-            expansions_truncated,
             score_divisor: if normalized { highest_score } else { 0.0 },
         }
     }

@@ -285,6 +285,7 @@ impl DocumentRelevance<'_> {
                 WordForm::Term(_) | WordForm::Expansion(_) => "term",
                 WordForm::Stem { .. } => "stem",
                 WordForm::Sound(_) => "sound",
+                WordForm::FurtherExpansions => "further terms",
             };
             let text = String::from_utf8_lossy(form.text());
             let frequency = self.counted(frequency);

@@ -6,6 +6,7 @@ use holdfast_search_query::tree::KnnClause;
 use roaring::RoaringBitmap;
 
 use super::condition::{BoundCondition, ConditionBinder, RangeDistances};
+use super::patterns::KnownExpansions;
 use super::ranking::{HitRank, PartitionHits, RankedHit, first_documents};
 use super::scoring::DocumentScorer;
 use super::select::ConditionEvaluator;
@@ -33,9 +34,10 @@ impl<'a> PartitionSearch<'a> {
         content: &'a PartitionContent,
         plan: &'a SearchPlan,
         statistics: &SearchStatistics,
+        known_expansions: KnownExpansions,
         deadline: &'a QueryDeadline,
     ) -> Result<Self, QueryTimeout> {
-        let mut binder = ConditionBinder::new(content, plan, statistics, deadline);
+        let mut binder = ConditionBinder::new(content, plan, statistics, known_expansions, deadline);
         Ok(Self {
             evaluator: ConditionEvaluator { content, deadline },
             plan,

@@ -4,11 +4,13 @@ use holdfast_search_query::schema::{FieldId, SchemaFieldKind};
 use smallvec::SmallVec;
 
 use super::forms::terms_of;
+use super::patterns::PatternTerms;
 use crate::statistics::WordForm;
 use crate::store::{DocumentId, PartitionContent, Postings, TermField, TermId};
 use crate::{QueryDeadline, QueryTimeout};
 
 const FILTER_ENTRIES_PER_TERM: usize = 32;
+const MAX_FILTER_ENTRIES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct TermSet<'a> {
@@ -41,10 +43,12 @@ pub(super) struct FieldTerms<'a> {
 pub(super) type FormFrequencies = SmallVec<[(usize, f64); 4]>;
 
 impl<'a> TermSet<'a> {
+    /// Finds the terms of `forms`. Those `pattern_terms` that belong to no other form belong to the last one.
     pub(super) fn new(
         content: &'a PartitionContent,
         fields: &[FieldId],
         forms: Vec<WeightedForm>,
+        pattern_terms: &PatternTerms,
         deadline: &QueryDeadline,
     ) -> Result<Self, QueryTimeout> {
         let mut set = Self {
@@ -61,7 +65,8 @@ impl<'a> TermSet<'a> {
                     | SchemaFieldKind::Geo
                     | SchemaFieldKind::Vector(_) => 1.0,
                 };
-                set.add_field(id, field, weight, deadline)?;
+                let pattern_terms = pattern_terms.get(&id).map_or(&[][..], Vec::as_slice);
+                set.add_field(id, field, weight, pattern_terms, deadline)?;
             }
         }
         Ok(set)
@@ -99,6 +104,7 @@ impl<'a> TermSet<'a> {
         id: FieldId,
         field: &'a TermField,
         weight: f64,
+        pattern_terms: &[TermId],
         deadline: &QueryDeadline,
     ) -> Result<(), QueryTimeout> {
         let mut terms = Vec::new();
@@ -107,13 +113,25 @@ impl<'a> TermSet<'a> {
             deadline.spend(form.lookup_work() + found.len())?;
             terms.extend(found.into_iter().map(|term| (term, position)));
         }
+        terms.sort_unstable();
+        let named = terms.len();
+        for &term in pattern_terms {
+            deadline.spend(1)?;
+            if terms[..named]
+                .binary_search_by_key(&term, |entry| entry.0)
+                .is_err()
+            {
+                terms.push((term, self.forms.len() - 1));
+            }
+        }
         if terms.is_empty() {
             return Ok(());
         }
         terms.sort_unstable();
         let distinct = terms.chunk_by(|left, right| left.0 == right.0);
         (self.postings).extend(distinct.map(|same| field.dictionary().postings(same[0].0)));
-        let mut filter = vec![false; (terms.len() * FILTER_ENTRIES_PER_TERM).next_power_of_two()];
+        let entries = (terms.len() * FILTER_ENTRIES_PER_TERM).min(MAX_FILTER_ENTRIES);
+        let mut filter = vec![false; entries.next_power_of_two()];
         for &(term, _) in &terms {
             let position = filter_position(&filter, term);
             filter[position] = true;

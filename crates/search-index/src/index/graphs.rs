@@ -39,7 +39,7 @@ impl SearchIndex {
         (0..definition.fields.len()).find_map(|field| GraphKey::new(&definition, field, (0, 1)))?;
         while let Some(partition) = self.partitions.get(cursor.partition) {
             let place = (cursor.partition, self.partitions.len());
-            let chunk = partition.read(&QueryDeadline::after(None), |content, _| {
+            let chunk = partition.read(&QueryDeadline::after(None), |content| {
                 Ok(next_chunk(content, place, cursor))
             });
             if let Ok(Some(chunk)) = chunk {

@@ -4,9 +4,7 @@ use holdfast_search_index::{FieldInput, HitOrder, SearchIndex, SearchPlan, Sourc
 use holdfast_search_query::analysis::Language;
 use holdfast_search_query::parser::QueryOptions;
 
-use crate::support::{
-    definition, document, hash, index_of, keys, matching, plan, plan_with, run, slot, unlimited,
-};
+use crate::support::{definition, document, hash, index_of, matching, plan, plan_with, run, slot, unlimited};
 
 #[test]
 fn a_value_that_does_not_fit_removes_the_whole_key() {
@@ -35,7 +33,10 @@ fn empty_values_are_found_only_with_indexempty() {
     let tags = ["", "b,,A", "c"];
     let index = index_of("SCHEMA tag TAG INDEXEMPTY", &tags);
     assert_eq!(matching(&index, "@tag:{\"\"}"), "doc0 doc1");
-    let values = index_of("SCHEMA tag TAG", &tags).tag_values(0, &unlimited());
+    let values = index_of("SCHEMA tag TAG", &tags)
+        .view(&unlimited())
+        .unwrap()
+        .tag_values(0);
     assert_eq!(values.unwrap(), [b"a", b"b", b"c"].map(|tag| Box::from(&tag[..])));
 }
 
@@ -193,24 +194,55 @@ fn a_new_expiry_time_applies_to_an_unchanged_document() {
         };
         index.put(&document).unwrap();
         assert_eq!(run(&index, &plan).total, u64::from(alive));
-        assert_eq!(index.recheck(&plan, &mut hit, &document, || false), alive);
+        assert_eq!(index.recheck(&plan, &mut hit, &document, || false), Ok(alive));
     }
 }
 
 #[test]
-fn a_pattern_expands_to_its_first_terms() {
-    let index = index_of("SCHEMA text TEXT", &["xxd", "xxa", "xxc", "xxb"]);
-    for (max_expansions, expected, truncated) in [(2, "doc1 doc3", true), (4, "doc0 doc1 doc2 doc3", false)] {
-        let plan = SearchPlan {
-            max_expansions,
-            ..plan(&index, "xx*")
-        };
-        let found = run(&index, &plan);
-        assert_eq!(
-            (keys(&found).join(" "), found.expansions_truncated),
-            (expected.into(), truncated)
-        );
+fn a_pattern_and_its_negation_are_exact() {
+    let values: Vec<_> = (0..300)
+        .map(|n| format!("ab{n:03}"))
+        .chain(["other".into()])
+        .collect();
+    let values: Vec<_> = values.iter().map(String::as_str).collect();
+    let (text, tags) = (
+        index_of("SCHEMA f TEXT", &values),
+        index_of("SCHEMA f TAG", &values),
+    );
+    let text_queries = ["ab*", "*ab*", "w'a*'", "%%%ab000%%%"].map(|query| (&text, query));
+    for (index, query) in text_queries.into_iter().chain([(&tags, "@f:{ab*}")]) {
+        assert_eq!(run(index, &plan(index, query)).total, 300, "{query}");
+        assert_eq!(matching(index, &format!("-{query}")), "doc300", "{query}");
     }
+}
+
+#[test]
+fn a_fuzzy_term_scores_its_nearest_words() {
+    let index = index_of("SCHEMA text TEXT", &["aang", "bang", "wang"]);
+    let plan = SearchPlan {
+        max_expansions: 1,
+        ..plan(&index, "%%wang%%")
+    };
+    let hits = run(&index, &plan).hits;
+    let explanations = index
+        .view(&unlimited())
+        .unwrap()
+        .explain_scores(&plan, None, &hits)
+        .unwrap();
+    let has_own_score = |steps| !format!("{steps:?}").contains("further terms");
+    assert_eq!(
+        explanations.values().map(has_own_score).collect::<Vec<_>>(),
+        [false, false, true]
+    );
+}
+
+#[test]
+fn a_wildcard_matches_a_long_tag_or_fails() {
+    let index = index_of("SCHEMA tag TAG", &[&"a".repeat(100_000)]);
+    assert_eq!(matching(&index, "@tag:{w'a*a'}"), "doc0");
+    let slow = plan(&index, &format!("@tag:{{w'*{}b'}}", "a".repeat(1000)));
+    let error = index.search(&slow, &unlimited()).unwrap_err();
+    assert_eq!(error, holdfast_search_index::QueryTimeout::WildcardSteps);
 }
 
 #[test]
@@ -226,14 +258,20 @@ fn any_order_returns_the_limit_and_counts_everything() {
 #[test]
 fn similar_terms_and_node_counts_cover_all_partitions() {
     let index = index_of("SCHEMA text TEXT", &["cart", "card cart", "cart", "other"]);
-    let similar = index.similar_terms(b"carx", 1, &unlimited()).unwrap();
+    let similar = index
+        .view(&unlimited())
+        .unwrap()
+        .similar_terms(b"carx", 1)
+        .unwrap();
     assert_eq!(
         similar,
         [(Box::from(&b"card"[..]), 1), (Box::from(&b"cart"[..]), 3)]
     );
     assert_eq!(
         index
-            .count_per_node(&plan(&index, "cart -card"), &unlimited())
+            .view(&unlimited())
+            .unwrap()
+            .count_per_node(&plan(&index, "cart -card"))
             .unwrap(),
         [2, 3, 3, 1]
     );

@@ -33,13 +33,13 @@ fn slow_queries_stop_at_their_deadline() {
 }
 
 #[test]
-fn many_patterns_share_one_limit_of_expansions() {
+fn each_of_many_patterns_matches_all_its_terms() {
     let index = index_of("SCHEMA tag TAG", &["xx1", "xx2", "xx3", "xx4", "xx5"]);
     let found = run(
         &index,
         &plan(&index, &format!("@tag:{{{}xx*}}", "yy*|".repeat(50_000))),
     );
-    assert_eq!((found.total, found.expansions_truncated), (3, true));
+    assert_eq!(found.total, 5);
 }
 
 /// Guards against locating the words again at each nesting level, which would take exponential time.

@@ -9,3 +9,4 @@ mod model;
 mod naive;
 mod scores;
 mod support;
+mod views;

@@ -72,7 +72,7 @@ proptest! {
         for plan in &plans {
             check_against_model(&indexes[1], plan, &model);
             check_recheck(&indexes[1], plan, &replacement);
-            // Results must not depend on the partition count or the write history, even if expansions are truncated.
+            // Results must not depend on the partition count or the write history, even if few words get a score of their own.
             let plan = SearchPlan { max_expansions: 2, ..plan.clone() };
             let [first, second, third] = [&indexes[0], &indexes[1], &rebuilt].map(|index| answer(index, &plan));
             prop_assert_eq!(&first, &second);
@@ -138,14 +138,19 @@ fn check_against_model(index: &SearchIndex, plan: &SearchPlan, model: &NaiveInde
         assert_eq!(hit.distances.first().copied().flatten(), distance(&key));
     }
     if plan.query.knn.is_none() {
-        assert_eq!(index.count_per_node(plan, &unlimited()).unwrap()[0], found.total);
+        assert_eq!(
+            index.view(&unlimited()).unwrap().count_per_node(plan).unwrap()[0],
+            found.total
+        );
     }
 }
 
 fn check_recheck(index: &SearchIndex, plan: &SearchPlan, replacement: &NaiveDocument) {
     let found = run(index, plan);
     for (key, mut hit) in keys(&found).into_iter().zip(found.hits).take(1) {
-        let still_matches = index.recheck(plan, &mut hit, &replacement.source(&key), || false);
+        let still_matches = index
+            .recheck(plan, &mut hit, &replacement.source(&key), || false)
+            .unwrap();
         assert_eq!(still_matches, is_selected(index, plan, &key, replacement));
         assert!(!still_matches || hit.values[0] == replacement.stored(NUMBER));
     }

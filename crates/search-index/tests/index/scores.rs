@@ -2,7 +2,7 @@
 
 use holdfast_search_index::{ScoreExplanation, Scorer, SearchIndex, SearchPlan, SourceDocument};
 
-use crate::support::{definition, hash, index_of, keys, plan, run, slot, unlimited};
+use crate::support::{definition, hash, index_of, keys, plan, run, unlimited};
 
 const TEXT: &str = "SCHEMA text TEXT";
 
@@ -32,9 +32,12 @@ fn assert_scores(index: &SearchIndex, scorer: Scorer, query: &str, expected: &[f
 
 fn explain(index: &SearchIndex, scorer: Scorer, query: &str, key: &str) -> ScoreExplanation {
     let plan = scored_plan(index, scorer, query);
-    let statistics = index.statistics(&plan, &unlimited()).unwrap();
-    let explanation = index.explain_score(&plan, &statistics, key.as_bytes(), slot(key), &unlimited());
-    explanation.unwrap().unwrap()
+    let hits = run(index, &plan).hits;
+    let explanations = index
+        .view(&unlimited())
+        .unwrap()
+        .explain_scores(&plan, None, &hits);
+    explanations.unwrap().remove(key.as_bytes()).unwrap()
 }
 
 fn lines(explanation: &ScoreExplanation) -> Vec<String> {

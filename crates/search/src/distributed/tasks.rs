@@ -156,7 +156,7 @@ impl SearchService {
         let index = index.ok_or_else(|| NodeRefusal::Failed(format!("{}: no such index", task.index)))?;
         let deadline = QueryDeadline::after(Some(scope.time_left())).stopped_by(meter::must_stop);
         let query_scope = |statistics| QueryScope {
-            engine: &self.engine,
+            service: self,
             locked: None,
             now_ms: self.engine.now_ms(),
             deadline: &deadline,
@@ -226,6 +226,9 @@ impl SearchService {
 
 impl From<QueryError> for NodeRefusal {
     fn from(error: QueryError) -> Self {
+        if matches!(error, QueryError::IndexDropped) {
+            return Self::Retry("replaced the index during the query".to_owned());
+        }
         Self::Failed(error.to_string())
     }
 }

@@ -107,8 +107,9 @@ impl Aggregation {
     pub fn run_locally(&self, run: &mut LocalRun<'_, '_>) -> Result<AggregationPart, QueryError> {
         let mut plan = run.prepare(&self.plan);
         if self.late_order().is_some() {
+            let found = run.search(&mut plan)?;
             return run
-                .search_and_load(&mut plan, &self.steps.layout)
+                .load_all(&plan, &self.steps.layout, found)
                 .map(AggregationPart::Rows);
         }
         let mut found = run.search(&mut plan)?;
@@ -139,7 +140,7 @@ impl Aggregation {
         let source = &self.steps.layout.sources[sort.input];
         let wanted = sort.rows.checked_sub(1).and_then(|last| hits.get(last));
         matches!((source, wanted, hits.last()), (PropertySource::Number(position, _), Some(wanted), Some(last))
-            if source.reads_key(wanted) && wanted.values[*position] == last.values[*position])
+            if source.reads_key(Some(wanted)) && wanted.values[*position] == last.values[*position])
     }
 
     /// Loads `hits` and pushes their rows into `pipeline`. Returns `false` if it needs no more rows, or on a timeout.

@@ -81,10 +81,10 @@ impl RowBuilder<'_> {
             PropertySource::Key => Some(RowValue::Bytes(hit.key.to_vec())),
             PropertySource::Score => Some(RowValue::Number(hit.score)),
             PropertySource::Distance(position) => hit.distances[*position].map(RowValue::Number),
-            PropertySource::Tag { name, .. } if source.reads_key(hit) => document
+            PropertySource::Tag { name, .. } if source.reads_key(Some(hit)) => document
                 .and_then(|document| Hash::of(document.value))
                 .and_then(|hash| self.hash_field(hash, name, false)),
-            PropertySource::Number(position, original) if source.reads_key(hit) => {
+            PropertySource::Number(position, original) if source.reads_key(Some(hit)) => {
                 match self.read(original, hit, document)? {
                     exact @ RowValue::Integer(_) => return Ok(exact),
                     RowValue::Missing

@@ -58,6 +58,18 @@ pub enum QueryError {
     /// The query exceeds its share of the budget for all queries and cursors. Holds the share, in bytes.
     #[error("The query needs more memory than the {0} bytes that search-total-memory-limit leaves for it")]
     TotalMemory(u64),
+    /// The old values of the keys that have changed during the query exceed its share of the budget, in bytes.
+    #[error(
+        "The keys that were written during the query need more than the {0} bytes that search-total-memory-limit leaves \
+         for their old values"
+    )]
+    OldValueMemory(u64),
+    /// A key of this shard has changed, and its old value was not kept. The query must run again.
+    #[error("A key has changed during the query")]
+    KeyChanged(u16),
+    /// The index was dropped, or its database was replaced. The command must look up the index again.
+    #[error("The index was dropped during the query")]
+    IndexDropped,
     /// The connection of the query's client is closing.
     #[error("The query was stopped because its client was killed")]
     Killed,

@@ -32,6 +32,19 @@ pub(super) fn query(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> ServerResult {
+    loop {
+        if let Some(flow) = try_query(service, request, args)? {
+            return Ok(flow);
+        }
+    }
+}
+
+/// Runs a query command. Returns `None` if its index was dropped or replaced in the meantime.
+fn try_query(
+    service: &Arc<SearchService>,
+    request: &mut ServerRequest<'_, '_>,
+    args: Args<'_>,
+) -> Result<Option<Flow>, ServerError> {
     let index = service.open_index(request, args, 1)?;
     let settings = settings_for(service, request);
     let arguments: Vec<_> = args.from(2).collect();
@@ -39,10 +52,10 @@ pub(super) fn query(
     if !query.is_local()
         && let Some(cluster) = service.cluster_to_ask(request)?
     {
-        return queries::query(service, cluster, request, args, query);
+        return queries::query(service, cluster, request, args, query).map(Some);
     }
     if let Some(flow) = service.wait_for_rebuild(request, query.index(), query.time_limit())? {
-        return Ok(flow);
+        return Ok(Some(flow));
     }
     let client = &request.session.client;
     let answered = service.metered(
@@ -50,7 +63,7 @@ pub(super) fn query(
         QueryRequester::Client(Arc::clone(client)),
         || {
             let result = query.run_locally(&QueryScope {
-                engine: &service.engine,
+                service,
                 locked: request.locked.as_deref(),
                 now_ms: request.w.now_ms,
                 deadline: &query.deadline(),
@@ -67,8 +80,11 @@ pub(super) fn query(
             query.finish(service, client, vec![result?], &mut request.w.reply)
         },
     );
+    if matches!(answered, Err(QueryError::IndexDropped)) {
+        return Ok(None);
+    }
     answered.map_err(|error| query.explain_timeout(error.into()))?;
-    Ok(Flow::Continue)
+    Ok(Some(Flow::Continue))
 }
 
 /// Handles FT.EXPLAIN.

@@ -53,10 +53,17 @@ impl HybridSearch {
     /// Runs both searches, and loads their results.
     pub fn run_locally(&self, run: &mut LocalRun<'_, '_>) -> Result<HybridPart, QueryError> {
         let mut search = |plan| {
-            let rows = run.search_and_load(&mut run.prepare(plan), &self.steps.layout)?;
-            Ok::<_, QueryError>((rows, std::mem::take(&mut run.warnings.timed_out)))
+            let mut plan = run.prepare(plan);
+            let found = run.search(&mut plan)?;
+            Ok::<_, QueryError>((plan, found, std::mem::take(&mut run.warnings.timed_out)))
         };
+        // Both searches come first, because loading closes the view.
         let (text, vector) = (search(&self.plans[0])?, search(&self.plans[1])?);
+        let mut load = |(plan, found, timed_out): (SearchPlan, _, bool)| {
+            let rows = run.load_all(&plan, &self.steps.layout, found)?;
+            Ok::<_, QueryError>((rows, std::mem::take(&mut run.warnings.timed_out) || timed_out))
+        };
+        let (text, vector) = (load(text)?, load(vector)?);
         Ok(HybridPart {
             rankings: [text.0, vector.0],
             timed_out: [text.1, vector.1],

@@ -82,16 +82,23 @@ pub(super) struct SourceResolver<'a> {
 }
 
 impl LoadLayout {
+    /// Returns `true` if [`Self::reads_key`] can be true for some hit.
+    pub fn may_read_keys(&self) -> bool {
+        let mut sources = self.sources.iter().chain(&self.sort_source);
+        self.content.is_some() || self.hamming.is_some() || sources.any(|source| source.reads_key(None))
+    }
+
     /// Returns `true` if building the row for `hit` requires reading its key from the keyspace.
     pub fn reads_key(&self, hit: &SearchHit) -> bool {
         let mut sources = self.sources.iter().chain(&self.sort_source);
-        self.content.is_some() || self.hamming.is_some() || sources.any(|source| source.reads_key(hit))
+        self.content.is_some() || self.hamming.is_some() || sources.any(|source| source.reads_key(Some(hit)))
     }
 }
 
 impl PropertySource {
-    /// Returns `true` if this value must be read from the keyspace, because `hit` does not contain it.
-    pub fn reads_key(&self, hit: &SearchHit) -> bool {
+    /// Returns `true` if this value must be read from the keyspace, because `hit` does not contain it. `None` stands
+    /// for any hit.
+    pub fn reads_key(&self, hit: Option<&SearchHit>) -> bool {
         match self {
             Self::Absent
             | Self::Key
@@ -99,10 +106,12 @@ impl PropertySource {
             | Self::BranchScore(_)
             | Self::Distance(_)
             | Self::Stored(_) => false,
-            Self::Number(position, _) => {
+            Self::Number(position, _) => hit.is_none_or(|hit| {
                 matches!(hit.values[*position], StoredValue::Number(number) if number.abs() >= MIN_LARGE_INTEGER as f64)
+            }),
+            Self::Tag { position, .. } => {
+                hit.is_none_or(|hit| matches!(hit.values[*position], StoredValue::Unknown))
             }
-            Self::Tag { position, .. } => matches!(hit.values[*position], StoredValue::Unknown),
             Self::HashField { .. } | Self::Json(..) | Self::MatchedTerms => true,
         }
     }

@@ -1,20 +1,22 @@
 //! Runs the steps of a query that need this node's data: searching the index, and loading the hits from the keyspace.
 //!
-//! The index has released its partition locks before any shard is locked (ADR 0044). Loading neither updates access
+//! A query closes its view of the index before it locks a shard (ADR 0067). Loading neither updates access
 //! times nor counts keyspace hits, and it deletes no expired keys.
 //!
 //! Must not know: sessions, replies, any single command.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
 use holdfast_engine::Engine;
 use holdfast_search_index::{
-    QueryDeadline, ScoreExplanation, SearchHit, SearchHits, SearchPlan, SearchStatistics, StoredValue,
+    IndexView, QueryDeadline, ScoreExplanation, SearchHit, SearchHits, SearchPlan, SearchStatistics,
+    StoredValue,
 };
 use holdfast_storage::keyspace::{KeyHash, Locked};
-use holdfast_storage::slot::key_slot;
 use roaring::RoaringBitmap;
 
 use super::allowance::QueryAllowance;
@@ -27,18 +29,24 @@ use super::reply::QueryWarnings;
 use super::rows::{DocumentRow, DocumentRows};
 use super::settings::QuerySettings;
 use super::tree::distance_names;
+use crate::SearchService;
+use crate::history::KeyHistory;
 use crate::live::{LiveIndex, find_entry};
+use crate::service::CATALOG_SHARD;
 
 /// Number of hits per batch, for queries that process rows in batches instead of keeping them all.
 pub(super) const LOAD_BATCH: usize = 1024;
 /// Maximum number of keys to read per acquisition of a shard's lock.
 const KEYS_PER_LOCK: usize = 8;
 
+/// The explanation of each key's score.
+type Explanations = BTreeMap<Vec<u8>, ScoreExplanation>;
+
 /// The context in which one node runs a query.
 #[derive(Debug)]
 pub struct QueryScope<'a, 'k> {
-    /// The server's data.
-    pub engine: &'a Engine,
+    /// The server's data and indexes.
+    pub service: &'a SearchService,
     /// The locks on all shards, inside a transaction or a script. If `None`, the thread must hold no shard lock.
     pub locked: Option<&'a Locked<'k>>,
     /// The Unix time in ms at which keys are tested for expiry.
@@ -62,13 +70,23 @@ pub(super) struct LocalRun<'a, 'k> {
     pub allowance: QueryAllowance<'a>,
     pub warnings: QueryWarnings,
     pub profile: NodeProfile,
-    /// The number of hits that were left out, because their keys had vanished or no longer matched.
+    /// The number of hits that were left out, because their keys no longer match without their expired fields.
     pub stale_hits: u64,
+    view: Option<IndexView<'a>>,
+    /// True once the first view has been opened. Keys are loaded as they were in that view.
+    has_had_view: bool,
+    /// `None` if the query reads no keys, or holds all shards.
+    history: Option<&'a KeyHistory<'a>>,
 }
 
 impl<'a, 'k> LocalRun<'a, 'k> {
-    /// Starts a run.
-    pub fn new(scope: &'a QueryScope<'a, 'k>, live: &'a LiveIndex, settings: &'a QuerySettings) -> Self {
+    /// Starts an attempt.
+    pub fn new(
+        scope: &'a QueryScope<'a, 'k>,
+        live: &'a LiveIndex,
+        settings: &'a QuerySettings,
+        history: Option<&'a KeyHistory<'a>>,
+    ) -> Self {
         Self {
             scope,
             live,
@@ -80,6 +98,46 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             warnings: QueryWarnings::default(),
             profile: NodeProfile::default(),
             stale_hits: 0,
+            view: None,
+            has_had_view: false,
+            history,
+        }
+    }
+
+    /// Returns the view of the index, which stays the same until [`Self::load`] closes it.
+    pub fn view(&mut self) -> Result<&IndexView<'a>, QueryError> {
+        let view = match self.view.take() {
+            Some(view) => view,
+            None => self.open_view()?,
+        };
+        if !std::mem::replace(&mut self.has_had_view, true)
+            && let Some(history) = self.history
+        {
+            history.set_view(view.version());
+        }
+        Ok(self.view.insert(view))
+    }
+
+    /// Opens a view. Waits for a transaction that has committed a part of its changes for a query of its own.
+    fn open_view(&self) -> Result<IndexView<'a>, QueryError> {
+        let (documents, partial_commits) = (self.live.documents(), &self.live.contents.partial_commits);
+        if self.scope.locked.is_some() {
+            return Ok(documents.view(self.scope.deadline)?);
+        }
+        loop {
+            let mut before = partial_commits.load(SeqCst);
+            if before % 2 == 1 {
+                let _transaction_has_ended = lock_shard(&self.scope.service.engine, CATALOG_SHARD)?;
+                before = partial_commits.load(SeqCst).next_multiple_of(2);
+                partial_commits.store(before, SeqCst);
+            }
+            let view = documents.view(self.scope.deadline)?;
+            if self.live.is_dropped() {
+                return Err(QueryError::IndexDropped);
+            }
+            if partial_commits.load(SeqCst) == before {
+                return Ok(view);
+            }
         }
     }
 
@@ -100,22 +158,19 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             + distance_names(&plan.query).count() * size_of::<Option<f64>>();
         let (wanted, room) = (plan.limit, self.allowance.bytes_left.get() / hit_bytes);
         plan.limit = wanted.min(room);
-        let (index, deadline) = (self.live.documents(), self.scope.deadline);
+        let index = self.live.documents();
         // KNN collects all its neighbors before the limit applies.
         let neighbors = plan.query.knn.as_ref().map_or(0, |knn| knn.count);
         if neighbors > room && index.stats().documents > room as u64 {
             return Err(QueryError::Memory);
         }
-        let found = match self.scope.statistics.filter(|_| plan.scorer.is_some()) {
-            Some(statistics) => index.search_with(plan, statistics, deadline),
-            None => index.search(plan, deadline),
-        };
+        let statistics = self.scope.statistics.filter(|_| plan.scorer.is_some());
+        let found = self.view().and_then(|view| Ok(view.search(plan, statistics)?));
         let found = self.unless_timed_out(found)?.unwrap_or_default();
         if wanted > room && found.total > room as u64 {
             return Err(QueryError::Memory);
         }
         *self.allowance.bytes_left.get_mut() -= found.hits.len() * hit_bytes;
-        self.warnings.expansions_truncated |= found.expansions_truncated;
         self.profile.record(QueryStage::Index, started, found.total);
         Ok(found)
     }
@@ -128,6 +183,8 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         hits: &mut [SearchHit],
     ) -> Result<Vec<Option<DocumentRow>>, QueryError> {
         let started = Instant::now();
+        // A writer may wait for the view while it holds a shard.
+        self.view = None;
         let builder = RowBuilder {
             layout,
             query: &plan.query,
@@ -153,13 +210,13 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         Ok(rows)
     }
 
-    /// Searches the index, and loads all the hits that it returns.
-    pub fn search_and_load(
+    /// Loads all the hits of a search.
+    pub fn load_all(
         &mut self,
-        plan: &mut SearchPlan,
+        plan: &SearchPlan,
         layout: &LoadLayout,
+        mut found: SearchHits,
     ) -> Result<DocumentRows, QueryError> {
-        let mut found = self.search(plan)?;
         let stale_before = self.stale_hits;
         let rows = self.load(plan, layout, &mut found.hits)?;
         Ok(DocumentRows {
@@ -170,9 +227,27 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         })
     }
 
-    /// Adds the EXPLAINSCORE explanation to each row.
-    pub fn explain_scores(&mut self, plan: &SearchPlan, rows: &mut [DocumentRow]) -> Result<(), QueryError> {
-        let result = self.try_explain_scores(plan, rows);
+    /// Returns the EXPLAINSCORE explanation for the key of each hit.
+    pub fn explain_scores(
+        &mut self,
+        plan: &SearchPlan,
+        hits: &[SearchHit],
+    ) -> Result<Explanations, QueryError> {
+        if hits.is_empty() {
+            return Ok(Explanations::new());
+        }
+        let statistics = self.scope.statistics;
+        let result = (self.view()).and_then(|view| Ok(view.explain_scores(plan, statistics, hits)?));
+        Ok(self.unless_timed_out(result)?.unwrap_or_default())
+    }
+
+    /// Moves the explanations into their rows.
+    pub fn add_explanations(
+        &mut self,
+        explanations: Explanations,
+        rows: &mut [DocumentRow],
+    ) -> Result<(), QueryError> {
+        let result = self.try_add_explanations(explanations, rows);
         self.unless_timed_out(result).map(drop)
     }
 
@@ -194,9 +269,8 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         hits: &mut [SearchHit],
         mut emit: impl FnMut(usize, Option<DocumentRow>),
     ) -> Result<(), QueryError> {
-        let Engine {
-            keyspace, scripts, ..
-        } = self.scope.engine;
+        let engine = &*self.scope.service.engine;
+        let keyspace = &engine.keyspace;
         let locate = |(position, hit): (usize, &SearchHit)| {
             let hash = keyspace.hash(&hit.key);
             (keyspace.shard_of(hash.slot), position, hash)
@@ -218,8 +292,12 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             if let Some(locked) = self.scope.locked {
                 load_group(locked)?;
             } else {
-                let locked = keyspace.lock_one_unless(group[0].0, &scripts.busy.flag);
-                load_group(&locked.ok_or_else(|| QueryError::Busy(scripts.busy.text_now()))?)?;
+                let locked = lock_shard(engine, group[0].0)?;
+                // The history of a dropped index is incomplete.
+                if self.live.is_dropped() {
+                    return Err(QueryError::IndexDropped);
+                }
+                load_group(&locked)?;
             }
         }
         Ok(())
@@ -235,7 +313,14 @@ impl<'a, 'k> LocalRun<'a, 'k> {
     ) -> Result<Option<DocumentRow>, QueryError> {
         // Check the deadline for every key, because reading a document can be slow even if its row is small.
         self.allowance.check_time()?;
-        let entry = find_entry(locked, &hit.key, hash);
+        let old_entry = match self.history {
+            Some(history) => history.old_entry(&hit.key, locked.keyspace().shard_of(hash.slot))?,
+            None => None,
+        };
+        let old_entry = old_entry.as_ref().map(|entry| entry.lock());
+        let entry = old_entry
+            .as_deref()
+            .or_else(|| find_entry(locked, &hit.key, hash));
         let Some(entry) = entry.filter(|entry| entry.expire_at_ms().is_none_or(|at| at > plan.now_ms)) else {
             return Ok(None);
         };
@@ -244,25 +329,20 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             let matches = self
                 .live
                 .documents()
-                .recheck(plan, hit, indexed, meter::must_stop);
-            matches.then(|| builder.build(hit, Some(LockedDocument { value, indexed })))
+                .recheck(plan, hit, indexed, meter::must_stop)?;
+            let row = matches.then(|| builder.build(hit, Some(LockedDocument { value, indexed })));
+            row.transpose()
         });
-        row.flatten().transpose()
+        row.unwrap_or(Ok(None))
     }
 
-    fn try_explain_scores(&self, plan: &SearchPlan, rows: &mut [DocumentRow]) -> Result<(), QueryError> {
-        let (index, deadline) = (self.live.documents(), self.scope.deadline);
-        let own_statistics;
-        let statistics = match self.scope.statistics {
-            Some(statistics) => statistics,
-            None => {
-                own_statistics = index.statistics(plan, deadline)?;
-                &own_statistics
-            }
-        };
+    fn try_add_explanations(
+        &self,
+        mut explanations: Explanations,
+        rows: &mut [DocumentRow],
+    ) -> Result<(), QueryError> {
         for row in rows {
-            let explanation =
-                index.explain_score(plan, statistics, &row.key, key_slot(&row.key), deadline)?;
+            let explanation = explanations.remove(&row.key);
             let mut pending: Vec<_> = explanation.into_iter().map(|root| (0, root)).collect();
             while let Some((depth, ScoreExplanation { text, children })) = pending.pop() {
                 self.allowance.charge(size_of::<String>() + text.len())?;
@@ -272,4 +352,10 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         }
         Ok(())
     }
+}
+
+/// Locks a shard for a query. Fails if a script that holds it exceeds its time limit.
+pub(crate) fn lock_shard(engine: &Engine, shard: u16) -> Result<Locked<'_>, QueryError> {
+    let busy = &engine.scripts.busy;
+    (engine.keyspace.lock_one_unless(shard, &busy.flag)).ok_or_else(|| QueryError::Busy(busy.text_now()))
 }

@@ -17,15 +17,12 @@ use crate::style::{begin_pairs, uses_maps};
 pub(super) struct QueryWarnings {
     /// The time ran out, and `search-on-timeout` is `return`.
     pub timed_out: bool,
-    /// A term matched more terms than `search-max-prefix-expansions` allows.
-    pub expansions_truncated: bool,
 }
 
 impl QueryWarnings {
     /// Adds the warnings of another node.
     pub fn merge(&mut self, other: Self) {
         self.timed_out |= other.timed_out;
-        self.expansions_truncated |= other.expansions_truncated;
     }
 
     /// Turns a timeout into a warning and `None`, if `search-on-timeout` is `return`.
@@ -43,11 +40,7 @@ impl QueryWarnings {
 
     /// Returns Redis's text for each warning.
     pub fn texts(self) -> impl Iterator<Item = &'static str> {
-        let timeout = self.timed_out.then_some("Timeout limit was reached");
-        let expansions = self
-            .expansions_truncated
-            .then_some("Max prefix expansions limit was reached");
-        timeout.into_iter().chain(expansions)
+        self.timed_out.then_some("Timeout limit was reached").into_iter()
     }
 
     /// Writes the warnings as an array.

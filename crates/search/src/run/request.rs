@@ -165,8 +165,9 @@ impl QueryRequest {
         let Some(plan) = self.command.plans().iter().find(|plan| plan.scorer.is_some()) else {
             return Ok(None);
         };
-        let plan = LocalRun::new(scope, &self.index, &self.settings).prepare(plan);
-        Ok(Some(self.index.documents().statistics(&plan, scope.deadline)?))
+        let mut run = LocalRun::new(scope, &self.index, &self.settings, None);
+        let plan = run.prepare(plan);
+        Ok(Some(run.view()?.statistics(&plan)?))
     }
 
     /// Runs the query on this node's documents. Any thread may call it.
@@ -174,17 +175,40 @@ impl QueryRequest {
     /// # Errors
     /// Fails if the query exceeds a limit, or if an expression cannot be evaluated.
     pub fn run_locally(&self, scope: &QueryScope<'_, '_>) -> Result<PartialResult, QueryError> {
+        let may_read_keys = match &self.command.kind {
+            QueryKind::Search(search) => search.layout.may_read_keys(),
+            QueryKind::Aggregate(aggregation) => aggregation.steps.layout.may_read_keys(),
+            QueryKind::Hybrid(hybrid) => hybrid.steps.layout.may_read_keys(),
+            QueryKind::TagValues(_) | QueryKind::Spelling(_) => false,
+        };
+        let service = scope.service;
+        // All attempts share one history, so that only a write that has begun before the first can escape it.
+        let history = (may_read_keys && scope.locked.is_none())
+            .then(|| self.index.contents.histories.open(service.query_budget()));
+        let result = loop {
+            let result = self.attempt(LocalRun::new(
+                scope,
+                &self.index,
+                &self.settings,
+                history.as_ref(),
+            ));
+            let Err(QueryError::KeyChanged(shard)) = result else {
+                break result;
+            };
+            service.keeper.observer.start(&service.engine, shard)?;
+        };
+        meter::drop_unmetered(history);
+        result
+    }
+
+    fn attempt(&self, mut run: LocalRun<'_, '_>) -> Result<PartialResult, QueryError> {
         let started = Instant::now();
-        let mut run = LocalRun::new(scope, &self.index, &self.settings);
-        let documents = self.index.documents();
         let findings = match &self.command.kind {
             QueryKind::Search(search) => NodeFindings::Search(search.run_locally(&mut run)?),
             QueryKind::Aggregate(aggregation) => NodeFindings::Aggregate(aggregation.run_locally(&mut run)?),
             QueryKind::Hybrid(hybrid) => NodeFindings::Hybrid(hybrid.run_locally(&mut run)?),
-            QueryKind::TagValues(field) => {
-                NodeFindings::TagValues(documents.tag_values(*field, scope.deadline)?)
-            }
-            QueryKind::Spelling(check) => NodeFindings::Spelling(check.run_locally(&run)?),
+            QueryKind::TagValues(field) => NodeFindings::TagValues(run.view()?.tag_values(*field)?),
+            QueryKind::Spelling(check) => NodeFindings::Spelling(check.run_locally(&mut run)?),
         };
         (run.profile.parsing, run.profile.total) = (self.parsing, started.elapsed());
         for plan in self
@@ -193,7 +217,8 @@ impl QueryRequest {
             .iter()
             .filter(|_| self.command.profile.is_some())
         {
-            let counts = documents.count_per_node(&run.prepare(plan), scope.deadline);
+            let prepared = run.prepare(plan);
+            let counts = run.view().and_then(|view| Ok(view.count_per_node(&prepared)?));
             let counts = run.unless_timed_out(counts)?.unwrap_or_default();
             run.profile
                 .record_conditions(&plan.query, counts, &self.index.definition);

@@ -24,7 +24,7 @@ pub(super) struct DocumentSearch {
     /// The index search. `plan.order` is `Any` if the index cannot sort the hits in the order of the reply.
     pub plan: SearchPlan,
     /// The values to load: one source for each of `names`, followed by the payload if WITHPAYLOADS is given.
-    layout: LoadLayout,
+    pub layout: LoadLayout,
     /// The names of the row's values in the reply.
     names: Vec<Vec<u8>>,
     /// The position in `names` and the original name of each distance that RETURN renames.
@@ -63,6 +63,12 @@ impl DocumentSearch {
         } else {
             0
         };
+        let explained = if self.parts.explains_scores {
+            &hits[skipped..]
+        } else {
+            &[]
+        };
+        let explanations = run.explain_scores(&plan, explained)?;
         let rows = run.load(&plan, &self.layout, &mut hits[skipped..])?;
         let mut rows: Vec<_> = rows.into_iter().flatten().collect();
         if self.markup.is_used() {
@@ -72,9 +78,7 @@ impl DocumentSearch {
             run.profile
                 .record(QueryStage::Highlighter, started, rows.len() as u64);
         }
-        if self.parts.explains_scores {
-            run.explain_scores(&plan, &mut rows)?;
-        }
+        run.add_explanations(explanations, &mut rows)?;
         Ok(DocumentRows {
             total: found.total.saturating_sub(run.stale_hits),
             skipped,

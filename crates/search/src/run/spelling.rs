@@ -105,11 +105,11 @@ impl SpellingCheck {
     }
 
     /// Finds the similar terms in this node's index.
-    pub fn run_locally(&self, run: &LocalRun<'_, '_>) -> Result<SpellingPart, QueryError> {
+    pub fn run_locally(&self, run: &mut LocalRun<'_, '_>) -> Result<SpellingPart, QueryError> {
         let index = run.live.documents();
         let mut similar = Vec::new();
         for term in &self.terms {
-            let found = index.similar_terms(term, self.distance, run.scope.deadline)?;
+            let found = run.view()?.similar_terms(term, self.distance)?;
             let text_bytes: usize = found.iter().map(|(term, _)| term.len()).sum();
             run.allowance.charge(size_of_val(found.as_slice()) + text_bytes)?;
             similar.push(found);

@@ -70,13 +70,8 @@ fn counts_are_limited() -> Result<()> {
             FT.AGGREGATE books wells LIMIT 0 9223372036854775807 -> [1 []]
             CONFIG SET search-max-aggregate-results 3 search-max-prefix-expansions 1
             FT.AGGREGATE books * -> -The number of rows exceeds maximum of 3
-            HELLO 3 -> [..."
+            FT.SEARCH books mach* LIMIT 0 0 -> [3]
+            FT.SEARCH books -mach* NOCONTENT -> [1 b:3]"
         ),
-    )?;
-    let truncated = show(&client.command("FT.SEARCH books mach* NOCONTENT")?);
-    assert!(
-        truncated.ends_with("warning [Max prefix expansions limit was reached]]"),
-        "{truncated}"
-    );
-    Ok(())
+    )
 }
