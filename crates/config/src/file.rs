@@ -291,7 +291,7 @@ impl Settings {
         let mut value =
             value::parse(row, &args, current).map_err(|reason| Fault::Line(reason.to_string()))?;
         if param == Param::Save {
-            value = self.add_save_points(value, args.is_empty())?;
+            value = self.add_save_points(value);
         }
         self.values[param as usize] = value;
         if self.open.len() > 1 && !self.included.contains(&param) {
@@ -301,10 +301,7 @@ impl Settings {
     }
 
     /// Adds the save points in `new` to those from earlier `save` lines. An empty value clears the list.
-    fn add_save_points(&mut self, new: ConfigValue, bare: bool) -> Result<ConfigValue, Fault> {
-        if bare {
-            return Err(Fault::line("wrong number of arguments"));
-        }
+    fn add_save_points(&mut self, new: ConfigValue) -> ConfigValue {
         let known = &self.values[Param::Save as usize];
         let joined = match (known, &new) {
             (ConfigValue::Text(old), ConfigValue::Text(new))
@@ -316,7 +313,7 @@ impl Settings {
             _ => new,
         };
         self.save_seen = true;
-        Ok(joined)
+        joined
     }
 
     fn include(&mut self, pattern: &[u8]) -> Result<(), Fault> {

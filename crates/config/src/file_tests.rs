@@ -71,7 +71,6 @@ fn invalid_lines_get_redis_error_messages() {
         ("user", 1, "user", BAD),
         ("loadmodule", 1, "loadmodule", BAD),
         ("save 1", 1, "save 1", "Invalid save parameters"),
-        ("save", 1, "save", "wrong number of arguments"),
         ("bind", 1, "bind", "wrong number of arguments"),
         (
             "client-output-buffer-limit normal 1 1",
@@ -285,6 +284,7 @@ fn options_are_read_as_redis_reads_them() {
     check(&["--save", "100", "1", "200", "2"], "", "save", "100 1 200 2");
     check(&["--save", "--port", "7312"], "", "save", "");
     check(&["--port", "7312", "--save"], "", "save", "");
+    assert_eq!(print(&read(b"save 1 1\nsave").unwrap(), "save"), "");
     check(&["--port 7312", "--maxmemory 1gb"], "", "maxmemory", "1073741824");
     check(&["--port", "1", "--port", "2"], "", "port", "2");
     check(&["--requirepass", "--foo"], "", "requirepass", "--foo");
