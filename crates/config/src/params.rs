@@ -158,7 +158,7 @@ table! {
         "Keep old files of the append-only directory after a rewrite.");
     AofLoadCorruptTailMaxSize => Directive::new("aof-load-corrupt-tail-max-size", int(0, LONG_MAX), "0",
         "Maximum corrupt bytes to discard at the end of the append-only file.")
-        .ignored("a corrupt file must be repaired with check-aof");
+        .unsupported("a corrupt file must be repaired with check-aof");
     AofLoadTruncated, aof_load_truncated: bool => Directive::new("aof-load-truncated", BOOL, "yes",
         "Load a truncated append-only file instead of refusing to start.");
     AofRewriteIncrementalFsync, aof_rewrite_incremental_fsync: bool =>
@@ -266,7 +266,7 @@ table! {
         "Host name to advertise to clients.").check(hostname);
     ClusterAnnounceHumanNodename => Directive::new("cluster-announce-human-nodename", TEXT, "",
         "Name of this node in logs.").check(node_name)
-        .ignored("logs identify nodes by ID or address");
+        .unsupported("logs identify nodes by ID or address");
     ClusterAnnounceIp, cluster_announce_ip: String => Directive::new("cluster-announce-ip", TEXT, "",
         "IP address to advertise; empty uses the actual address.");
     ClusterAnnouncePort, cluster_announce_port: u16 => Directive::new("cluster-announce-port", PORT, "0",
@@ -279,11 +279,11 @@ table! {
         "Shared secret that authenticates nodes on the cluster bus. If it is empty, the passwords do that.")
         .fixed().write_only();
     ClusterCompatibilitySampleRatio => Directive::new("cluster-compatibility-sample-ratio", int(0, 100), "0",
-        "Percentage of commands to check for cross-slot access.").ignored("commands are not sampled");
+        "Percentage of commands to check for cross-slot access.").unsupported("commands are not sampled");
     ClusterConfigFile, cluster_config_file: String => Directive::new("cluster-config-file", TEXT, "nodes.conf",
         "File that stores the node's cluster state. Do not edit it.").fixed();
     ClusterConfigSaveBehavior => Directive::new("cluster-config-save-behavior", keywords(CLUSTER_SAVE_BEHAVIOR), "sync",
-        "Whether a node may continue when it cannot save the cluster state.").ignored("Raft requires durable state");
+        "Whether a node may continue when it cannot save the cluster state.").unsupported("Raft requires durable state");
     ClusterDatabases, cluster_databases: u32 => Directive::new("cluster-databases", uint32(1, INT_MAX), "1",
         "Number of databases in cluster mode.").fixed();
     ClusterEnabled, cluster_enabled: bool =>
@@ -303,7 +303,7 @@ table! {
         "Number of primaries for automatic cluster formation. Slots are divided among them once enough nodes \
          have joined through `cluster-seeds`; 0 leaves this to the operator.").fixed();
     ClusterLinkSendbufLimit => Directive::new("cluster-link-sendbuf-limit", MEMORY_U64, "0",
-        "Maximum bytes queued on one cluster bus link.").ignored(NO_GOSSIP);
+        "Maximum bytes queued on one cluster bus link.").unsupported(NO_GOSSIP);
     ClusterManualFailoverTimeout, cluster_manual_failover_timeout: Duration =>
         Directive::new("cluster-manual-failover-timeout", millis(1, INT_MAX), "5000",
         "Milliseconds after which CLUSTER FAILOVER gives up.");
@@ -346,15 +346,15 @@ table! {
         "A slot migration pauses writes for its final handoff when at most this many bytes are left to send. \
          A long-running migration may pause with more left.");
     ClusterSlotMigrationLogMaxLen => Directive::new("cluster-slot-migration-log-max-len", int(0, LONG_MAX), "1000",
-        "Finished slot migrations to remember.").ignored(FIXED_MIGRATION_HISTORY);
+        "Finished slot migrations to remember.").unsupported(FIXED_MIGRATION_HISTORY);
     ClusterSlotMigrationMaxArchivedTasks => Directive::new("cluster-slot-migration-max-archived-tasks", int(1, INT_MAX), "32",
-        "Finished slot migrations to remember.").hidden().ignored(FIXED_MIGRATION_HISTORY);
+        "Finished slot migrations to remember.").hidden().unsupported(FIXED_MIGRATION_HISTORY);
     ClusterSlotMigrationMaxRate, cluster_slot_migration_max_rate: u64 =>
         Directive::new("cluster-slot-migration-max-rate", MEMORY_U64, "0",
         "Maximum bytes per second sent by a slot migration; 0 means no limit.");
     ClusterSlotMigrationSyncBufferDrainTimeout => Directive::new("cluster-slot-migration-sync-buffer-drain-timeout", int(0, LONG_MAX), "60000",
         "Milliseconds for a migration target to apply buffered writes.")
-        .hidden().ignored("this timeout is not configurable");
+        .hidden().unsupported("this timeout is not configurable");
     ClusterSlotMigrationWritePauseTimeout, cluster_slot_migration_write_pause_timeout: Duration =>
         Directive::new("cluster-slot-migration-write-pause-timeout", millis(1, INT_MAX), "10000",
         "Maximum milliseconds to pause writes for a slot migration's handoff. On timeout, writes resume and \
@@ -382,7 +382,7 @@ table! {
         Directive::new("commandlog-request-larger-than", THRESHOLD, "1048576",
         "Request size threshold for COMMANDLOG, in bytes; -1 logs nothing, 0 logs every command.");
     CrashLogEnabled => Directive::new("crash-log-enabled", BOOL, "yes", "Log a report when the server crashes.")
-        .ignored("crash reports cannot be disabled");
+        .unsupported("crash reports cannot be disabled");
     CrashMemcheckEnabled => Directive::new("crash-memcheck-enabled", BOOL, "yes",
         "Test memory after a crash.").ignored("memory is not tested after a crash");
     Daemonize, daemonize: bool =>
@@ -392,7 +392,7 @@ table! {
     Dbfilename, dbfilename: String => Directive::new("dbfilename", TEXT, "dump.rdb",
         "Name of the snapshot file, inside `dir`.").protected().check(db_file_name);
     DebugContext => Directive::new("debug-context", TEXT, "",
-        "For tests: a label for crash reports.").hidden().ignored("crash reports have no label");
+        "For tests: a label for crash reports.").hidden().unsupported("crash reports have no label");
     Dir, dir: PathBuf => Directive::new("dir", DIRECTORY, ".",
         "Working directory: snapshots and append-only files live here.").protected().fallible();
     DisableThp => Directive::new("disable-thp", BOOL, "yes",
@@ -449,7 +449,7 @@ table! {
     KeyLoadDelay, key_load_delay: i64 => Directive::new("key-load-delay", int(i32::MIN as i64, INT_MAX), "0",
         "For tests: microseconds to wait after loading each key; -N waits one microsecond per N keys.").hidden();
     KeyMemoryHistograms => Directive::new("key-memory-histograms", BOOL, "no",
-        "Keep histograms of memory per key.").ignored("these histograms are not collected");
+        "Keep histograms of memory per key.").unsupported("these histograms are not collected");
     LatencyMonitorThreshold, latency_monitor_threshold_ms: u64 =>
         Directive::new("latency-monitor-threshold", uint64(0, LONG_MAX), "0",
         "Minimum duration of events recorded for LATENCY, in milliseconds; 0 disables recording.");
@@ -460,7 +460,7 @@ table! {
         "Percentiles that INFO latencystats shows.");
     LazyexpireNestedArbitraryKeys => Directive::new("lazyexpire-nested-arbitrary-keys", BOOL, "yes",
         "For tests: delete expired keys that a script touches undeclared.").hidden()
-        .ignored("expiry inside scripts and transactions is not configurable");
+        .unsupported("expiry inside scripts and transactions is not configurable");
     LazyfreeLazyEviction, lazyfree_lazy_eviction: bool => Directive::new("lazyfree-lazy-eviction", BOOL, "no",
         "Free evicted values in the background.");
     LazyfreeLazyExpire => Directive::new("lazyfree-lazy-expire", BOOL, "no",
@@ -480,7 +480,7 @@ table! {
         Directive::new("lfu-log-factor", uint32(0, INT_MAX), "10", "Higher values make LFU counters grow more slowly.");
     ListCompressDepth => Directive::new("list-compress-depth", int(0, INT_MAX), "0",
         "Number of uncompressed nodes at each end of a list; 0 disables compression.")
-        .ignored("list nodes are never compressed in memory");
+        .unsupported("list nodes are never compressed in memory");
     ListMaxListpackSize, list_max_listpack_size: i32 =>
         Directive::new("list-max-listpack-size", int32(i32::MIN as i64, INT_MAX), "-2",
         "Size of a list node: entries if positive; -1 to -5 are 4, 8, 16, 32, 64 \
@@ -492,7 +492,7 @@ table! {
         "Ignored for the built-in JSON, search and Bloom modules. Any other module prevents startup.");
     LocaleCollate => Directive::new("locale-collate", TEXT, "",
         "Collation locale for SORT ALPHA; empty uses the environment's locale.")
-        .ignored("SORT ALPHA compares bytes");
+        .unsupported("SORT ALPHA compares bytes");
     LogFormat, log_format: LogFormat => Directive::new("log-format", choice(), "legacy",
         "Format of log lines.");
     LogTimestampFormat, log_timestamp_format: LogTimestampFormat =>
@@ -506,7 +506,7 @@ table! {
         "Pipelined commands to parse in advance.").ignored(FIXED_PREFETCH);
     LuaEnableInsecureApi => Directive::new("lua-enable-insecure-api", BOOL, "no",
         "Give scripts access to getfenv, setfenv and newproxy.")
-        .hidden().protected().ignored("the Lua sandbox is not configurable")
+        .hidden().protected().unsupported("the Lua sandbox is not configurable")
         .alias("lua-enable-deprecated-api");
     LuaMemoryLimit, lua_memory_limit: u64 => Directive::new("lua-memory-limit", bytes(0, SIZE_MAX), "0",
         "Maximum bytes for running scripts. A script that exceeds it fails. 0 selects a quarter of `maxmemory`, between \
@@ -587,7 +587,7 @@ table! {
         "Maximum bytes of one argument or string value.");
     RdbDelSyncFiles => Directive::new("rdb-del-sync-files", BOOL, "no",
         "Delete snapshot files that were created only for replication.")
-        .ignored("deleting RDB files after a synchronization is not supported");
+        .unsupported("deleting RDB files after a synchronization is not supported");
     RdbDialect, rdb_dialect: RdbDialect => Directive::new("rdb-dialect", choice(), "redis",
         "Snapshot and DUMP format for hashes with expiring fields: `redis` is RDB version 12 (Redis 7.4), \
          `valkey` is version 80 (Valkey 9). Data that only Redis 8 supports always uses the Redis format.");
@@ -597,17 +597,17 @@ table! {
         Directive::new("rdb-save-incremental-fsync", BOOL, "yes",
         "Fsync incrementally while writing a snapshot.");
     RdbVersionCheck => Directive::new("rdb-version-check", keywords(RDB_VERSION_CHECK), "strict",
-        "Whether to try loading unknown RDB versions.").ignored("unknown versions are always refused");
+        "Whether to try loading unknown RDB versions.").unsupported("unknown versions are always refused");
     Rdbchecksum, rdbchecksum: bool => Directive::new("rdbchecksum", BOOL, "yes",
         "End snapshot files with a checksum and verify it.").fixed();
     Rdbcompression, rdbcompression: bool =>
         Directive::new("rdbcompression", BOOL, "yes", "Compress strings in snapshot files.");
     RdmaBind => Directive::new("rdma-bind", words(16), "",
-        "Addresses for RDMA connections.").ignored(NO_RDMA);
+        "Addresses for RDMA connections.").unsupported(NO_RDMA);
     RdmaCompletionVector => Directive::new("rdma-completion-vector", int(-1, 1024), "-1",
         "Completion vector for RDMA connections.").fixed().ignored(NO_RDMA);
     RdmaPort => Directive::new("rdma-port", PORT, "0",
-        "Port for RDMA connections.").ignored(NO_RDMA);
+        "Port for RDMA connections.").unsupported(NO_RDMA);
     RdmaRxSize => Directive::new("rdma-rx-size", size(0, SIZE_MAX), "1048576",
         "Bytes per RDMA receive buffer.").fixed().ignored(NO_RDMA);
     RenameCommand => Directive::new("rename-command", lines(2, 2), "",
@@ -738,7 +738,7 @@ table! {
         "Maximum seconds to wait for lagging replicas during shutdown; 0 does not wait.");
     SlotMigrationMaxFailoverReplBytes => Directive::new("slot-migration-max-failover-repl-bytes", TEXT, "0",
         "Bytes left to send at which a slot migration pauses writes; -1 means no limit.")
-        .check(size_or_unlimited).ignored("use cluster-slot-migration-handoff-max-lag-bytes");
+        .check(size_or_unlimited).unsupported("use cluster-slot-migration-handoff-max-lag-bytes");
     SlowlogEntryMaxArgc, slowlog_entry_max_argc: usize =>
         Directive::new("slowlog-entry-max-argc", count(2, INT_MAX), "32",
         "Maximum arguments per entry in SLOWLOG and COMMANDLOG.");
@@ -802,8 +802,8 @@ table! {
         Directive::new("tls-ca-cert-file", TEXT, "", "File of trusted CA certificates.").reread().fallible();
     TlsCertFile, tls_cert_file: String =>
         Directive::new("tls-cert-file", TEXT, "", "Certificate of the server.").reread().fallible();
-    TlsCiphers => Directive::new("tls-ciphers", TEXT, "", "Ciphers of TLS 1.2.").ignored(BY_RUSTLS);
-    TlsCiphersuites => Directive::new("tls-ciphersuites", TEXT, "", "Cipher suites of TLS 1.3.").ignored(BY_RUSTLS);
+    TlsCiphers => Directive::new("tls-ciphers", TEXT, "", "Ciphers of TLS 1.2.").unsupported(BY_RUSTLS);
+    TlsCiphersuites => Directive::new("tls-ciphersuites", TEXT, "", "Cipher suites of TLS 1.3.").unsupported(BY_RUSTLS);
     TlsClientCertFile, tls_client_cert_file: String => Directive::new("tls-client-cert-file", TEXT, "",
         "Certificate for outgoing connections; empty uses the server certificate.").reread().fallible();
     TlsClientKeyFile, tls_client_key_file: String =>
@@ -814,14 +814,14 @@ table! {
         Directive::new("tls-cluster", BOOL, "no", "Use TLS between the nodes of a cluster, and to the target of MIGRATE.")
         .fallible();
     TlsDhParamsFile => Directive::new("tls-dh-params-file", TEXT, "",
-        "Diffie-Hellman parameters.").ignored(BY_RUSTLS);
+        "Diffie-Hellman parameters.").unsupported(BY_RUSTLS);
     TlsKeyFile, tls_key_file: String => Directive::new("tls-key-file", TEXT, "", "Private key of the server.").reread()
         .fallible();
     TlsKeyFilePass, tls_key_file_pass: Arc<[u8]> =>
         Directive::new("tls-key-file-pass", SECRET, "", "Password for `tls-key-file`.").reread().fallible();
     TlsPort, tls_port: u16 => Directive::new("tls-port", PORT, "0", "TCP port for TLS; 0 disables it.").fallible();
     TlsPreferServerCiphers => Directive::new("tls-prefer-server-ciphers", BOOL, "no",
-        "Choose ciphers in the server's order.").ignored(BY_RUSTLS);
+        "Choose ciphers in the server's order.").unsupported(BY_RUSTLS);
     TlsProtocols, tls_protocols: String => Directive::new("tls-protocols", TEXT, "",
         "Accepted TLS versions; empty accepts all secure versions.").fallible();
     TlsReplication, tls_replication: bool =>
@@ -830,7 +830,7 @@ table! {
         Directive::new("tls-session-cache-size", count(0, INT_MAX), "20480",
         "Maximum TLS sessions cached for resumption; 0 means one million.").fallible();
     TlsSessionCacheTimeout => Directive::new("tls-session-cache-timeout", int(0, INT_MAX), "300",
-        "Seconds that a TLS session is kept.").ignored(BY_RUSTLS);
+        "Seconds that a TLS session is kept.").unsupported(BY_RUSTLS);
     TlsSessionCaching, tls_session_caching: bool =>
         Directive::new("tls-session-caching", BOOL, "yes", "Let clients resume TLS sessions.").fallible();
     TrackingTableMaxKeys, tracking_table_max_keys: usize =>
@@ -844,12 +844,12 @@ table! {
         "Permissions of the Unix socket, in octal; 0 uses the system default.").fixed();
     UseExitOnPanic => Directive::new("use-exit-on-panic", BOOL, "no",
         "For tests: end quietly instead of aborting.").hidden()
-        .ignored("the reaction to a panic is not configurable");
+        .unsupported("the reaction to a panic is not configurable");
     User => Directive::new("user", lines(1, usize::MAX), "", "Declares an ACL user: a name and its rules.");
     VsetForceSingleThreadedExecution => Directive::new("vset-force-single-threaded-execution", BOOL, "no",
         "Run vector set commands without background threads.").ignored("commands always run on the client's worker");
     WatchdogPeriod => Directive::new("watchdog-period", int(0, INT_MAX), "0",
-        "Milliseconds after which a stuck command is reported.").hidden().ignored("no watchdog signal is used");
+        "Milliseconds after which a stuck command is reported.").hidden().unsupported("no watchdog signal is used");
     ZsetMaxListpackEntries, zset_max_listpack_entries: usize =>
         Directive::new("zset-max-listpack-entries", count(0, LONG_MAX), "128",
         "Maximum members in a listpack-encoded sorted set.").alias("zset-max-ziplist-entries");

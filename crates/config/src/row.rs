@@ -33,6 +33,9 @@ pub struct Directive {
     pub write_only: bool,
     /// Whether the server uses or ignores the directive.
     pub status: Status,
+    /// True if the directive is ignored, and another value than its default would promise behaviour that Holdfast
+    /// lacks. CONFIG SET refuses such a value.
+    pub unsupported: bool,
     /// True if the value is the path of a file that CONFIG SET reloads even when the path is unchanged. Redis does this
     /// for certificates.
     pub reread: bool,
@@ -222,6 +225,7 @@ impl Directive {
             write_only: false,
             status: Status::Used,
             reread: false,
+            unsupported: false,
             check: None,
             doc,
         }
@@ -273,6 +277,12 @@ impl Directive {
     pub const fn ignored(mut self, reason: &'static str) -> Self {
         self.status = Status::Ignored(reason);
         self
+    }
+
+    /// Marks the directive as ignored at startup, and refused by CONFIG SET.
+    pub const fn unsupported(mut self, reason: &'static str) -> Self {
+        self.unsupported = true;
+        self.ignored(reason)
     }
 
     /// Makes CONFIG SET reapply the directive even if its value is unchanged. The value is a path, and the file's

@@ -43,6 +43,9 @@ pub fn sample_conf() -> String {
     for param in Param::ALL.iter().copied().filter(shown) {
         if let Status::Ignored(reason) = param.row().status {
             text.push_str(&format!("\n# Ignored: {reason}.\n"));
+            if param.row().unsupported {
+                text.push_str("# CONFIG SET refuses other values.\n");
+            }
             for words in default_lines(param.row(), &defaults.value(param)) {
                 text.push_str(&format!("#{} {words}\n", param.name()));
             }

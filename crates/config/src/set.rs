@@ -50,6 +50,18 @@ impl<'a> Update<'a> {
         self.find(params).map(|(param, _)| *param)
     }
 
+    /// Refuses a change that asks for behaviour that Holdfast lacks.
+    ///
+    /// # Errors
+    /// Returns the error reply, which says why the directive is not supported.
+    pub fn refuse_unsupported(&self) -> Result<(), SetError> {
+        let mut unsupported = self.changed.iter().filter(|(param, _)| param.row().unsupported);
+        unsupported.try_for_each(|(param, name)| match self.next.why_ignored(*param) {
+            Some(reason) => Err(SetError::failed(name, format!("not supported: {reason}"))),
+            None => Ok(()),
+        })
+    }
+
     /// Runs `prepare` with the next configuration if one of `params` changes, and returns its result. The step must not
     /// change the running server, unless [`Update::on_abort`] undoes that.
     ///

@@ -68,6 +68,7 @@ fn prepare<'a>(
     update: &mut Update<'a>,
 ) -> Result<(), SetError> {
     let config = &server.engine.config;
+    update.refuse_unsupported()?;
     // The directory changes first, because the paths of certificates and keys can be relative to it.
     update.prepare(&[Param::Dir], |next| change_dir(next))?;
     update.on_abort(&[Param::Dir], || {

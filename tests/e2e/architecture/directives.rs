@@ -43,7 +43,9 @@ fn unread<'a>(table: &'a str, accessors: &str, code: &str) -> Vec<&'a str> {
     }
     let rows = table.split_once("table! {\n").map_or("", |(_, rows)| rows);
     rows.split(";\n")
-        .filter(|row| row.contains("Directive::new(") && !row.contains(".ignored("))
+        .filter(|row| {
+            row.contains("Directive::new(") && !row.contains(".ignored(") && !row.contains(".unsupported(")
+        })
         .filter_map(|row| {
             let name = first_word(row.trim_start());
             let method = row.trim_start()[name.len()..].strip_prefix(", ").map(first_word);

@@ -33,7 +33,9 @@ fn names(text: &str) -> BTreeSet<&str> {
 fn files_start_and_their_ignored_directives_are_logged() -> Result<()> {
     let sample = include_str!("../../../../holdfast.conf");
     let (_, ignored) = sample.split_once("# Ignored:").context("no ignored directives")?;
-    let ignored = ignored.replace('#', "");
+    let ignored = ignored
+        .replace("# CONFIG SET refuses other values.\n", "")
+        .replace('#', "");
     for entry in fs::read_dir(file(""))? {
         let path = entry?.path();
         let options = Options::new()
@@ -79,10 +81,11 @@ fn the_recorded_lists_are_complete_needs_oracles() -> Result<()> {
 }
 
 #[test]
-fn config_set_warns_about_an_ignored_directive() -> Result<()> {
+fn config_set_warns_about_an_ignored_directive_and_refuses_an_unsupported_one() -> Result<()> {
     let (server, mut client) = start(&Options::new())?;
-    text(&mut client, "CONFIG SET tls-ciphers HIGH")?;
-    log_line(&server, "# CONFIG SET tls-ciphers has no effect").map(drop)
+    assert!(text(&mut client, "CONFIG SET tls-ciphers HIGH")?.contains("not supported"));
+    assert_eq!(text(&mut client, "CONFIG SET activerehashing no")?, "+OK");
+    log_line(&server, "# CONFIG SET activerehashing has no effect").map(drop)
 }
 
 #[test]
