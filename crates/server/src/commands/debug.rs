@@ -89,13 +89,6 @@ const ROWS: &[DebugSubcommand] = &[
         process::config_rewrite,
     ),
     row(
-        "DICT-RESIZING",
-        (1, 1),
-        "<0|1>",
-        "Accepted; tables always grow in small steps.",
-        accept,
-    ),
-    row(
         "DIGEST",
         (0, 0),
         "",
@@ -215,13 +208,6 @@ const ROWS: &[DebugSubcommand] = &[
         object::quicklist,
     ),
     row(
-        "QUICKLIST-PACKED-THRESHOLD",
-        (1, 1),
-        "<size>",
-        "Accepted; the form of large elements is chosen by the limits of lists.",
-        process::packed_threshold,
-    ),
-    row(
         "RELOAD",
         (0, ANY),
         "[MERGE] [NOFLUSH] [NOSAVE]",
@@ -234,13 +220,6 @@ const ROWS: &[DebugSubcommand] = &[
         "<command> [<argument> ...]",
         "Send a command to the replicas without running it here: the data differ from then on.",
         process::replicate,
-    ),
-    row(
-        "REPLYBUFFER",
-        (2, 2),
-        "PEAK-RESET-TIME <never|reset|ms> | RESIZING <0|1>",
-        "Accepted; reply buffers belong to the threads here.",
-        process::reply_buffer,
     ),
     row(
         "SEGFAULT",
@@ -305,11 +284,6 @@ fn help(call: &mut Call<'_, '_>) -> ServerResult {
         .map(|(usage, row)| (usage.as_str(), row.help))
         .collect();
     super::help(call, "DEBUG", &lines)
-}
-
-/// Replies OK and does nothing. Used for subcommands that control a Redis feature that Holdfast does not have.
-fn accept(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    call.ok()
 }
 
 /// Parses a leading integer like C's `atoi`, returning 0 if there is none.

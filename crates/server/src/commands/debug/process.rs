@@ -11,7 +11,7 @@ use holdfast_storage::{glob, numeric};
 use tikv_jemalloc_ctl as jemalloc;
 
 use super::{DONE, leading_int};
-use crate::commands::{Call, ServerError, ServerResult, wrong_subcommand};
+use crate::commands::{Call, ServerError, ServerResult};
 
 /// Maximum duration of DEBUG SLEEP, which cannot be interrupted.
 const MAX_SLEEP: Duration = Duration::from_secs(3600);
@@ -71,29 +71,6 @@ pub(super) fn error(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     call.w.reply.error_bytes(args.get(2));
     call.w.count_error(args.get(2));
     DONE
-}
-
-/// Handles DEBUG QUICKLIST-PACKED-THRESHOLD. Accepts any size below 4 GB, including 0, but ignores the value.
-pub(super) fn packed_threshold(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    match holdfast_config::parse_memory(args.get(2)) {
-        Some(size) if size < 4 << 30 => call.ok(),
-        Some(_) | None => Err(ServerError::new(
-            "ERR argument must be a memory value bigger than 1 and smaller than 4gb",
-        )),
-    }
-}
-
-pub(super) fn reply_buffer(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if args.is(2, "PEAK-RESET-TIME") {
-        if !args.is(3, "NEVER") && !args.is(3, "RESET") {
-            args.int(3)?;
-        }
-        return call.ok();
-    }
-    if args.is(2, "RESIZING") {
-        return call.ok();
-    }
-    Err(wrong_subcommand(call.entry, args))
 }
 
 pub(super) fn string_match(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
