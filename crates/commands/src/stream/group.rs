@@ -216,6 +216,18 @@ impl XgroupOptions {
     fn entries_read(&self, stream: &Stream) -> Option<u64> {
         self.entries_read.map(|read| read.min(stream.entries_added()))
     }
+
+    /// Logs the command with the value of ENTRIESREAD that took effect, because other servers do not cap it.
+    fn log_if_capped(&self, ctx: &mut Ctx<'_, '_>, args: Args<'_>, entries_read: Option<u64>) {
+        let Some(read) = entries_read.filter(|_| entries_read != self.entries_read) else {
+            return;
+        };
+        let mut number = itoa::Buffer::new();
+        let mut argv: Vec<&[u8]> = args.from(0).take(5).collect();
+        argv.extend(self.make_stream.then_some(&b"MKSTREAM"[..]));
+        argv.extend([&b"ENTRIESREAD"[..], number.format(read).as_bytes()]);
+        ctx.log.rewrite(&argv);
+    }
 }
 
 /// Parses a group's last-delivered ID. `$` means the stream's last ID.
@@ -279,6 +291,7 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         stream.note(events::GROUP_CREATE);
         stream.finish_quietly(1);
     }
+    options.log_if_capped(ctx, args, entries_read);
     ctx.done_ok()
 }
 
@@ -305,6 +318,7 @@ fn set_id(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     stream.note(events::GROUP_SETID);
     stream.finish_quietly(1);
+    options.log_if_capped(ctx, args, entries_read);
     ctx.done_ok()
 }
 

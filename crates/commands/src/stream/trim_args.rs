@@ -38,19 +38,20 @@ struct TrimArgPositions {
 pub(super) struct ExactBound {
     strategy: &'static [u8],
     threshold: id::IdText,
+    /// False if the trim removed nothing. DELREF and ACKED then had no effect.
+    has_removed: bool,
 }
 
-impl From<Bound> for ExactBound {
-    fn from(bound: Bound) -> Self {
-        match bound {
-            Bound::MinId(id) => Self {
-                strategy: b"MINID",
-                threshold: id::text(id),
-            },
-            Bound::MaxLen(len) => Self {
-                strategy: b"MAXLEN",
-                threshold: itoa::Buffer::new().format(len).as_bytes().into(),
-            },
+impl ExactBound {
+    fn new(bound: Bound, has_removed: bool) -> Self {
+        let (strategy, threshold): (&'static [u8], _) = match bound {
+            Bound::MinId(id) => (b"MINID", id::text(id)),
+            Bound::MaxLen(len) => (b"MAXLEN", itoa::Buffer::new().format(len).as_bytes().into()),
+        };
+        Self {
+            strategy,
+            threshold,
+            has_removed,
         }
     }
 }
@@ -155,17 +156,19 @@ impl TrimArgs {
         let removed = self
             .trim(limits, is_replaying)
             .map_or(0, |trim| stream.trim_with(&trim, |id| last_removed = id));
-        let exact = (self.depends_on_nodes() || self.has_redundant_ref_option()).then(|| match self.bound {
-            // Derive the threshold from the last removed ID. The stream's length or first ID would be wrong here,
-            // because trimming with ACKED skips over unacknowledged entries.
-            _ if self.references == Some(References::Acknowledged) => {
-                last_removed.next().map_or(Bound::MaxLen(0), Bound::MinId)
+        let exact = (self.depends_on_nodes() || self.has_redundant_ref_option(removed > 0)).then(|| {
+            match self.bound {
+                // Derive the threshold from the last removed ID. The stream's length or first ID would be wrong here,
+                // because trimming with ACKED skips over unacknowledged entries.
+                _ if self.references == Some(References::Acknowledged) => {
+                    last_removed.next().map_or(Bound::MaxLen(0), Bound::MinId)
+                }
+                Some(Bound::MinId(_)) if stream.is_empty() => Bound::MinId(StreamId::MAX),
+                Some(Bound::MinId(_)) => Bound::MinId(stream.first_id()),
+                Some(Bound::MaxLen(_)) | None => Bound::MaxLen(stream.len()),
             }
-            Some(Bound::MinId(_)) if stream.is_empty() => Bound::MinId(StreamId::MAX),
-            Some(Bound::MinId(_)) => Bound::MinId(stream.first_id()),
-            Some(Bound::MaxLen(_)) | None => Bound::MaxLen(stream.len()),
         });
-        (removed, exact.map(ExactBound::from))
+        (removed, exact.map(|bound| ExactBound::new(bound, removed > 0)))
     }
 
     /// Converts the parsed options to a `Trim`. Returns `None` if neither MAXLEN nor MINID was given.
@@ -199,7 +202,8 @@ impl TrimArgs {
         argument: &'a [u8],
         exact: Option<&'a ExactBound>,
     ) -> Option<&'a [u8]> {
-        if self.has_redundant_ref_option() && self.places.references == Some(at) {
+        let has_removed = exact.is_none_or(|exact| exact.has_removed);
+        if self.has_redundant_ref_option(has_removed) && self.places.references == Some(at) {
             return None;
         }
         let Some(exact) = exact.filter(|_| self.depends_on_nodes()) else {
@@ -231,9 +235,9 @@ impl TrimArgs {
     }
 
     /// Returns `true` if KEEPREF, DELREF or ACKED was given but has no effect. KEEPREF never has an effect, because it
-    /// is the default. DELREF and ACKED have no effect unless the command trims the stream.
-    fn has_redundant_ref_option(&self) -> bool {
+    /// is the default. DELREF and ACKED have no effect unless the command removes entries.
+    fn has_redundant_ref_option(&self, has_removed: bool) -> bool {
         self.references
-            .is_some_and(|references| references == References::Keep || self.bound.is_none())
+            .is_some_and(|references| references == References::Keep || !has_removed)
     }
 }
