@@ -162,7 +162,8 @@ struct HashExArgs {
     times: Times,
     /// `Some(true)` for FNX, `Some(false)` for FXX, and `None` if neither was given.
     must_be_new: Option<bool>,
-    /// `Some(true)` for NX, `Some(false)` for XX, and `None` if neither was given. Both options come from Valkey.
+    /// `Some(true)` for NX, `Some(false)` for XX, and `None` if neither was given. Both options come from Valkey,
+    /// which accepts them only before the fields.
     key_must_be_new: Option<bool>,
     /// The position of the first field among the command's arguments. There are `count` fields in total.
     first: usize,
@@ -204,7 +205,7 @@ impl HashExArgs {
                         "ERR Only one of FXX or FNX arguments can be specified",
                     ));
                 }
-            } else if syntax.conditions && (rest.accept("NX") || rest.accept("XX")) {
+            } else if syntax.conditions && fields.is_none() && (rest.accept("NX") || rest.accept("XX")) {
                 let new = word.eq_ignore_ascii_case(b"NX");
                 if key_must_be_new.replace(new) == Some(!new) {
                     return Err(CmdError::Syntax);
