@@ -14,6 +14,9 @@ use mlua::{Function, Lua, Result, Table, Value};
 use crate::args::add;
 pub use settings::CjsonSettings;
 
+/// A table whose metatable has this field is encoded as an array.
+const ARRAY_MARK: &str = "__is_cjson_array";
+
 /// Builds the `cjson` table. If the app data of `lua` contains shared settings, the table uses them. Otherwise the
 /// table gets its own default settings.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {

@@ -29,8 +29,13 @@ pub(super) fn decode(args: &LuaArgs<'_>, settings: &CjsonSettings) -> Result<Val
         return Err(args.raise("JSON parser does not support UTF-16 or UTF-32"));
     }
     let max_depth = usize::try_from(settings.decode_max_depth.load(Relaxed)).unwrap_or(0);
+    let array_metatable = match settings.marks_arrays.load(Relaxed) {
+        true => Some(args.lua().create_table_from([(super::ARRAY_MARK, true)])?),
+        false => None,
+    };
     let mut decoder = Decoder {
         args,
+        array_metatable,
         tokens: Tokens::new(&text, settings.decode_invalid.load(Relaxed)),
         max_depth: max_depth.min(MAX_NESTING),
         open: Vec::new(),
@@ -53,6 +58,7 @@ enum JsonDestination<'a> {
 
 struct Decoder<'a> {
     args: &'a LuaArgs<'a>,
+    array_metatable: Option<Table>,
     tokens: Tokens<'a>,
     max_depth: usize,
     open: Vec<JsonDecodeFrame<'a>>,
@@ -110,6 +116,9 @@ impl<'a> Decoder<'a> {
                 }
                 JsonToken::ArrayBegin => {
                     let table = self.descend()?;
+                    if self.array_metatable.is_some() {
+                        table.set_metatable(self.array_metatable.clone())?;
+                    }
                     token = self.tokens.next();
                     if let JsonToken::ArrayEnd = token {
                         return complete(Value::Table(table));

@@ -257,6 +257,13 @@ impl JsonEncoder<'_> {
     /// make that value negative, until a later index overwrites it. If the final value is negative, the table becomes
     /// an object.
     fn shape(&mut self, table: &Table) -> Result<JsonShape> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(super::ARRAY_MARK)?
+        {
+            return Ok(JsonShape::Array(
+                i32::try_from(table.raw_len()).unwrap_or(i32::MAX),
+            ));
+        }
         let (mut entries, mut last) = (0i32, 0i32);
         // Read the values as booleans, because that needs no references.
         for pair in table.pairs::<Value, bool>() {

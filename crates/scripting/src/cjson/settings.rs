@@ -24,6 +24,8 @@ pub struct CjsonSettings {
     pub(super) encode_invalid: AtomicI32,
     /// Whether the decoder accepts infinities, NaN and hexadecimal numbers.
     pub(super) decode_invalid: AtomicBool,
+    /// Whether decoded arrays get a metatable that makes the encoder write them as arrays, even if they are empty.
+    pub(super) marks_arrays: AtomicBool,
     pub(super) keep_buffer: AtomicBool,
     /// Number of significant digits in encoded numbers.
     pub(super) precision: AtomicI32,
@@ -39,6 +41,7 @@ impl Default for CjsonSettings {
             decode_max_depth: AtomicI32::new(1000),
             encode_invalid: AtomicI32::new(0),
             decode_invalid: AtomicBool::new(true),
+            marks_arrays: AtomicBool::new(false),
             keep_buffer: AtomicBool::new(true),
             precision: AtomicI32::new(14),
         }
@@ -75,6 +78,10 @@ pub(super) fn add_functions(lua: &Lua, library: &Table, settings: &Arc<CjsonSett
     add("encode_keep_buffer", |args, settings| {
         at_most(args, 1)?;
         Ok(vec![switch(args, &settings.keep_buffer)?])
+    })?;
+    add("decode_array_with_array_mt", |args, settings| {
+        at_most(args, 1)?;
+        Ok(vec![switch(args, &settings.marks_arrays)?])
     })?;
     add("decode_invalid_numbers", |args, settings| {
         at_most(args, 1)?;
