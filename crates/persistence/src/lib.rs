@@ -128,10 +128,14 @@ impl Persistence {
 }
 
 impl ChangeListener for Persistence {
-    /// Schedules a save after FLUSHALL. Otherwise a restart after a crash would load the deleted keys from the old
-    /// snapshot.
+    /// Cancels a background save after FLUSHALL, and schedules a new one. Otherwise a restart after a crash would load
+    /// the deleted keys from a snapshot.
     fn flushed(&self, _: &ChangeContext<'_, '_>, changes: &[DatabaseChange]) {
-        if changes.contains(&DatabaseChange::AllEmptied) && !self.engine.config.save_points().is_empty() {
+        if !changes.contains(&DatabaseChange::AllEmptied) {
+            return;
+        }
+        self.snapshots.cancel_background_save();
+        if !self.engine.config.save_points().is_empty() {
             self.saving.scheduled.store(true, Ordering::Relaxed);
         }
     }

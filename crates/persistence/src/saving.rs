@@ -109,7 +109,7 @@ pub enum NotSaved {
     /// The snapshot was aborted, for example because it blocked writers for too long.
     #[error(transparent)]
     Aborted(#[from] SnapshotError),
-    /// The save was cancelled by BGSAVE CANCEL or a shutdown.
+    /// The save was cancelled by BGSAVE CANCEL, FLUSHALL or a shutdown.
     #[error("the save was cancelled")]
     Stopped,
 }
