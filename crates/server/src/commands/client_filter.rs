@@ -2,7 +2,7 @@
 //! ID, USER, ADDR, LADDR, SKIPME and MAXAGE. The other filters come from Valkey. Using several filters in one CLIENT
 //! LIST is also a Valkey extension.
 //!
-//! A connection must match every filter. If a filter is given twice, the last value is used.
+//! A connection must match every filter. Repeated ID and NOT-ID filters add up. For the others, the last value is used.
 
 use std::sync::atomic::Ordering;
 
@@ -171,9 +171,9 @@ impl<'a> ClientFilter<'a> {
                     (false, false) => return Err(CmdError::Syntax.into()),
                 };
             } else if word.eq_ignore_ascii_case(b"ID") {
-                filter.ids = Some(ids(&mut rest, style)?);
+                filter.ids.get_or_insert_default().extend(ids(&mut rest, style)?);
             } else if word.eq_ignore_ascii_case(b"NOT-ID") {
-                filter.not_ids = ids(&mut rest, style)?;
+                filter.not_ids.extend(ids(&mut rest, style)?);
             } else {
                 let (field, negated) = field(word).ok_or(CmdError::Syntax)?;
                 let wanted = wanted(server, field, rest.word()?)?;
