@@ -33,7 +33,12 @@ pub fn permit(
 ) -> Result<(), String> {
     let user = session.login.user();
     let queued = origin == Origin::Client && session.multi.is_some();
-    let Err(denied) = user.check(entry.id, entry.spec, frame, session.db) else {
+    let db = session
+        .multi
+        .as_ref()
+        .and_then(|multi| multi.db)
+        .unwrap_or(session.db);
+    let Err(denied) = user.check(entry.id, entry.spec, frame, db) else {
         // SORT needs an extra permission check for BY and GET. Inside MULTI, that check is left to EXEC.
         if queued || !entry.spec.key_grammar.has_patterns() {
             return Ok(());

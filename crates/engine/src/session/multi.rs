@@ -4,7 +4,8 @@
 
 use std::sync::atomic::Ordering;
 
-use holdfast_resp::{Frame, OwnedFrame};
+use holdfast_commands::spec::LogRole;
+use holdfast_resp::{Frame, OwnedFrame, parse_i64};
 
 use super::{Flow, Session};
 use crate::client::flag;
@@ -20,6 +21,8 @@ pub struct Multi {
     pub aborted: bool,
     /// Memory of the queue in bytes.
     pub memory: usize,
+    /// The database of the last queued SELECT. The ACL check of later commands uses it.
+    pub(crate) db: Option<u32>,
 }
 
 impl Session {
@@ -29,6 +32,15 @@ impl Session {
                 // EXEC will abort, so do not store the command. This also keeps the queue bounded.
                 w.reply.simple("QUEUED");
                 return Flow::Continue;
+            }
+            if matches!(entry.spec.log_role, LogRole::Select) {
+                let db = frame
+                    .get(1)
+                    .and_then(parse_i64)
+                    .and_then(|db| u32::try_from(db).ok());
+                multi.db = db
+                    .filter(|db| *db < self.engine.keyspace.databases())
+                    .or(multi.db);
             }
             let frame = frame.to_owned();
             multi.memory += crate::memory::size_class(frame.memory());
