@@ -97,7 +97,8 @@ function clusterRows(nodes, shards, cluster) {
     state: node.flags.includes('fail?') ? ['warn', 'Unreachable'] : health(node.id),
     consensus: node.id === cluster.cluster_raft_leader ? 'Leader' : vote(node.id),
     offset: offset(node.id),
-    lag: health(node.id) === ONLINE ? offset(node.primaryId) - offset(node.id) : undefined,
+    // An offset of 0 has not been reported yet.
+    lag: health(node.id) === ONLINE && offset(node.id) > 0 ? offset(node.primaryId) - offset(node.id) : undefined,
   }));
 }
 

@@ -408,6 +408,17 @@ pub struct Grant {
     /// only for voters: how much of the log each voter has on disk
     #[prost(message, repeated, tag = "42")]
     pub stored: ::prost::alloc::vec::Vec<StoredIndex>,
+    /// the members of a few node groups, which change from one Grant to the next
+    #[prost(message, repeated, tag = "43")]
+    pub offsets: ::prost::alloc::vec::Vec<NodeOffset>,
+}
+/// The replication offset that a node has last reported to the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeOffset {
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
 }
 /// The highest committed index that a voter has acknowledged. Its log never again ends before this index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

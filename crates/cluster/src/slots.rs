@@ -7,19 +7,10 @@ use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
 use parking_lot::Mutex;
 
-/// Returns the number of keys in a slot across all databases. The slot's shard must be locked.
-pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
-    let shard = locked.shard_ref(keyspace.shard_of(slot));
-    shard
-        .dbs
-        .iter()
-        .map(|db| {
-            db.table
-                .iter()
-                .filter(|entry| key_slot(entry.key()) == slot)
-                .count()
-        })
-        .sum()
+/// Returns the number of keys of a slot in one database. The slot's shard must be locked.
+pub fn count(locked: &Locked<'_>, db: u32, slot: u16) -> usize {
+    let table = &locked.shard_ref(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
+    table.iter().filter(|entry| key_slot(entry.key()) == slot).count()
 }
 
 /// Remembers where the previous CLUSTER GETKEYSINSLOT found its first key, so that the next call can start there. A

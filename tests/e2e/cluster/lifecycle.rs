@@ -691,7 +691,7 @@ fn failed_meet_is_reported() -> Result<()> {
         );
         Ok(())
     };
-    refused(0, &nodes.meet_command(0), "this is the node itself")?;
+    nodes.ok(0, &nodes.meet_command(0))?;
     let nobody = format!("CLUSTER MEET 127.0.0.1 {} {}", free_port()?, free_port()?);
     refused(0, &nobody, "no answer")?;
     // Make both nodes claim slot 7.

@@ -221,9 +221,7 @@ impl ConsensusEngine {
             // This node has connected to its own address. If that address is listed first in `cluster-seeds`, this node
             // is responsible for creating the cluster.
             self.founder |= theirs.seed && self.config.seeds.at.first() == Some(&greeted);
-            if self.meeting.remove(&greeted).is_some() {
-                self.report_join_refused(greeted, "this is the node itself");
-            }
+            self.met(&greeted, node);
             return Ok(());
         }
         if asks {

@@ -185,6 +185,25 @@ impl Leadership {
         stamp > 0 && stamp.saturating_add(timing.leader_lease_ms) > now && fence_ms >= timing.fence_ms
     }
 
+    /// Returns the replication offsets of the members of a few node groups, for CLUSTER SHARDS on other nodes. `random`
+    /// chooses the groups. The members of a group are reported together, so that their offsets can be compared.
+    pub(crate) fn some_offsets(&self, state: &ClusterState, random: u64) -> Vec<proto::NodeOffset> {
+        const GROUPS_PER_GRANT: usize = 4;
+        let groups = state.node_groups.values();
+        let first = random as usize % groups.len().max(1);
+        let chosen = groups
+            .clone()
+            .skip(first)
+            .chain(groups.take(first))
+            .take(GROUPS_PER_GRANT);
+        let offset = |id: NodeId| {
+            let node = state.nodes.get(&id)?.raft_id;
+            let offset = self.evidence.get(&node)?.report.position.offset;
+            Some(proto::NodeOffset { node, offset })
+        };
+        chosen.flat_map(NodeGroup::members).filter_map(offset).collect()
+    }
+
     /// Records a node's status message. Returns `false` if a newer status from that node is already recorded.
     pub(crate) fn record_status(
         &mut self,

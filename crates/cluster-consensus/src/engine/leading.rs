@@ -227,6 +227,7 @@ impl ConsensusEngine {
             applied: self.state.index,
             applied_by_all: self.applied_by_all,
             stored,
+            offsets: leadership.some_offsets(&self.state, super::mix(status.sent, now)),
             readable: if news {
                 leadership.readable.clone()
             } else {

@@ -280,15 +280,21 @@ impl Bus for Receiver {
                 continue;
             }
             if let Some(node) = NodeId::parse(&envelope.node) {
-                let offset = match &envelope.payload {
-                    Some(Payload::Status(status)) => Some(status.offset),
-                    Some(_) | None => None,
-                };
+                match &envelope.payload {
+                    Some(Payload::Status(status)) => {
+                        self.shared.peers.note_offset(envelope.from, status.offset)
+                    }
+                    Some(Payload::Grant(grant)) => {
+                        for reported in &grant.offsets {
+                            self.shared.peers.note_offset(reported.node, reported.offset);
+                        }
+                    }
+                    Some(_) | None => {}
+                }
                 inbound.node = Some(node);
                 self.shared.peers.note(node, |seen| {
                     seen.last_contact_ms = unix_ms();
                     seen.inbound.get_or_insert(inbound.since);
-                    seen.offset = offset.unwrap_or(seen.offset);
                 });
             }
             if self

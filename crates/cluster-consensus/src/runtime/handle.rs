@@ -54,7 +54,7 @@ pub struct Peer {
     pub down: bool,
     /// True if the peer is a replica that holds its node group's data. `None` until a leader has reported this.
     pub readable: Option<bool>,
-    /// The replication offset that the peer last reported to this node. Nodes report it only to the leader.
+    /// The replication offset that the peer last reported to the leader.
     pub offset: u64,
     /// Time at which the outbound connection was established, in Unix milliseconds.
     pub outbound_ms: Option<u64>,
@@ -265,12 +265,21 @@ impl ClusterHandle {
             .get(&node)
             .cloned()
             .unwrap_or_default();
+        let raft_id = self
+            .shared
+            .view
+            .get()
+            .state
+            .nodes
+            .get(&node)
+            .map(|node| node.raft_id);
+        let offset = raft_id.and_then(|id| self.shared.peers.offsets.lock().get(&id).copied());
         let readable = self.shared.peers.readable.lock();
         Peer {
             last_contact_ms: seen.last_contact_ms,
             down: self.shared.peers.down.lock().contains(&node),
             readable: readable.as_ref().map(|readable| readable.contains(&node)),
-            offset: seen.offset,
+            offset: offset.unwrap_or(0),
             outbound_ms: seen.address.and_then(|at| self.shared.peers.open_since(&at)),
             inbound_ms: seen.inbound,
             queued: seen.queued,

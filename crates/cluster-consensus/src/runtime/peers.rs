@@ -13,8 +13,6 @@ use parking_lot::Mutex;
 pub(super) struct PeerActivity {
     /// Time of the peer's last message, in Unix milliseconds.
     pub last_contact_ms: u64,
-    /// The replication offset that the peer last reported.
-    pub offset: u64,
     /// The address to which this node sent its last message for the peer.
     pub address: Option<BusAddress>,
     /// Start time of the peer's inbound stream, in Unix milliseconds.
@@ -26,6 +24,8 @@ pub(super) struct PeerActivity {
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     pub seen: Mutex<BTreeMap<NodeId, PeerActivity>>,
+    /// The replication offsets by Raft ID. The leader learns them from the nodes, and the nodes from the leader.
+    pub offsets: Mutex<BTreeMap<u64, u64>>,
     /// Nodes that the leader considers dead.
     pub down: Mutex<Vec<NodeId>>,
     /// The replicas that have data, as reported by the leader. `None` until a leader has sent the list.
@@ -53,6 +53,14 @@ impl Peers {
         if seen.len() < MAX_TRACKED_PEERS || seen.contains_key(&node) {
             change(seen.entry(node).or_default());
         }
+    }
+
+    pub(super) fn note_offset(&self, raft_id: u64, offset: u64) {
+        let mut offsets = self.offsets.lock();
+        if offsets.len() >= MAX_TRACKED_PEERS {
+            offsets.clear(); // most of these nodes have left, and the others report again
+        }
+        offsets.insert(raft_id, offset);
     }
 
     pub(super) fn record_failure(&self, address: &BusAddress, text: String) {

@@ -256,6 +256,7 @@ pub fn set_config_epoch(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             "The user can assign a config epoch only when the node does not know any other node.",
         ));
     }
+    tracing::info!("CLUSTER SET-CONFIG-EPOCH has no effect: the cluster assigns epochs");
     ask.reply.ok();
     Ok(ClusterReply::Answered)
 }
@@ -545,8 +546,13 @@ async fn wait_for_pending_flush(cluster: &Arc<Cluster>) -> Result<(), PlaneError
     tokio::time::timeout(FLUSH_TIMEOUT, flushed).await.map_err(late)
 }
 
-/// CLUSTER SAVECONFIG: a no-op, because every change is on disk before it takes effect.
+/// Handles CLUSTER SAVECONFIG. Every change is on disk before it takes effect, so this only reports a failing disk.
 pub fn save_config(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    if ask.cluster.plane().group().is_log_failing {
+        return Err(error(
+            "error saving the cluster node config: see the server's log",
+        ));
+    }
     ask.reply.ok();
     Ok(ClusterReply::Answered)
 }

@@ -30,8 +30,8 @@ pub fn count_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slot = slot(ask.args.int(2)?).ok_or_else(|| ServerError::new("ERR Invalid slot"))?;
     let keyspace = &ask.server.engine.keyspace;
     let count = match ask.locked {
-        Some(locked) => slots::count(keyspace, locked, slot),
-        None => slots::count(keyspace, &keyspace.lock_one(keyspace.shard_of(slot)), slot),
+        Some(locked) => slots::count(locked, ask.db, slot),
+        None => slots::count(&keyspace.lock_one(keyspace.shard_of(slot)), ask.db, slot),
     };
     ask.reply.int(count as i64);
     Ok(ClusterReply::Answered)

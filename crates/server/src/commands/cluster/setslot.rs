@@ -131,7 +131,7 @@ fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
         // and that key would be lost when the slot moves.
         hold = Some(ask.cluster.routing.slot_pause.hold(keyspace, moved.clone()));
         let locked = keyspace.lock_one(keyspace.shard_of(slot));
-        if slots::count(keyspace, &locked, slot) > 0 {
+        if (0..keyspace.databases()).any(|db| slots::count(&locked, db, slot) > 0) {
             return Err(error(format_args!(
                 "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
             )));

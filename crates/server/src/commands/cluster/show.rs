@@ -60,11 +60,11 @@ pub fn count_failure_reports(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 
 /// CLUSTER INFO
 pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
-    let mut out = String::new();
+    let mut out = Vec::new();
     for line in crate::info::cluster_info(ask.cluster, &ask.server.engine.config, &ask.view) {
-        let _always = write!(out, "{line}\r\n");
+        line.write(&mut out);
     }
-    ask.reply.verbatim("txt", out.as_bytes());
+    ask.reply.verbatim("txt", &out);
     Ok(ClusterReply::Answered)
 }
 
@@ -110,7 +110,8 @@ fn node_line(ask: &ClusterCall<'_, '_>, node: &Node, slots: &BTreeMap<NodeGroupI
     if at.ip.is_empty() && !is_me {
         flags.push("noaddr");
     }
-    if is_me && ask.server.engine.config.cluster_replica_no_failover() {
+    let has_announced = node.profile.declines_promotion && !node.endpoint.placement.is_stopping;
+    if has_announced || (is_me && ask.server.engine.config.cluster_replica_no_failover()) {
         flags.push("nofailover");
     }
     let _always = write!(
@@ -264,7 +265,7 @@ fn shard_node(ask: &mut ClusterCall<'_, '_>, node: &Node, is_primary: bool) {
     let ports: Vec<(&str, u16)> = ports.into_iter().filter(|(_, port)| *port != 0).collect();
     let hostname = !at.hostname.is_empty();
     let reply = &mut *ask.reply;
-    reply.map(6 + ports.len() + usize::from(hostname));
+    reply.map(6 + ports.len() + usize::from(hostname) + usize::from(!node.zone().is_empty()));
     reply.bulk(b"id");
     reply.bulk(node.id.as_str().as_bytes());
     for (name, port) in ports {
@@ -292,6 +293,10 @@ fn shard_node(ask: &mut ClusterCall<'_, '_>, node: &Node, is_primary: bool) {
         (false, true) => b"loading",
         (false, false) => b"online",
     });
+    if !node.zone().is_empty() {
+        reply.bulk(b"availability-zone");
+        reply.bulk(node.zone().as_bytes());
+    }
 }
 
 /// CLUSTER LINKS
@@ -380,7 +385,10 @@ const HELP: &[(&str, &str)] = &[
         "Makes this node a replica, or an empty primary.",
     ),
     ("RESET [HARD|SOFT]", "Makes this node forget its cluster."),
-    ("SAVECONFIG", "Writes the state to the disk."),
+    (
+        "SAVECONFIG",
+        "Fails unless the cluster state is on the disk, where each change is written.",
+    ),
     (
         "SET-CONFIG-EPOCH <epoch>",
         "Accepted; epochs are given by the cluster.",
