@@ -70,6 +70,8 @@ macro_rules! bit_set {
             $($(#[$m])* pub const $flag: Self = Self(1 << $bit);)*
             /// Returns the union of both sets. Usable in constants.
             pub const fn or(self, other: Self) -> Self { Self(self.0 | other.0) }
+            /// Returns the members of `self` that are not in `other`.
+            pub const fn without(self, other: Self) -> Self { Self(self.0 & !other.0) }
             /// Returns `true` if every member of `other` is in `self`.
             pub const fn has(self, other: Self) -> bool { self.0 & other.0 == other.0 }
             /// Returns `true` if any member of `other` is in `self`.
@@ -203,6 +205,8 @@ bit_set! {
         /// Refused over HTTP. The command either breaks the rule of one reply per command, or switches the user, which
         /// would bypass the login limit and protected mode.
         NO_CONSOLE = 49, "";
+        /// The command names its script by the SHA1 digest.
+        CALLS_DIGEST = 50, "";
     }
 }
 

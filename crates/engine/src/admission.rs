@@ -128,6 +128,7 @@ pub fn admit(
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
         BeforeLock, Client(s, _)                 => checks::server_state(s, entry);
         BeforeLock, Script(_, script)            => checks::script_role(script, w);
+        BeforeLock, Script(_, script)            => checks::script_admitted_as_write(script, w, entry);
         BeforeLock, Script(_, script)            => checks::script_memory_and_disk(script, w);
         BeforeLock, ScriptCall(_, script)        => checks::server_state_until_first_write(script, w, entry);
         // Check that the connection's mode allows the command, and that the command does not have to wait.

@@ -303,6 +303,11 @@ impl Client {
         had.map(|(_, letter)| letter).collect()
     }
 
+    /// Returns `true` if the client has sent CLIENT CAPA REDIRECT.
+    pub fn follows_redirects(&self) -> bool {
+        self.capabilities.load(Ordering::Relaxed) & capability::REDIRECT != 0
+    }
+
     /// Returns the redirect id as CLIENT LIST and CLIENT GETREDIR show it: -1 if tracking is off, 0 if there is no
     /// redirect.
     pub fn reported_redirect_id(&self) -> i64 {

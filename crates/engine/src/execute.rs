@@ -22,7 +22,7 @@ use holdfast_storage::evict::{EvictionRules, NoVictim};
 use holdfast_storage::keyspace::{HashedKey, KeyHash, Locked};
 use smallvec::SmallVec;
 
-use self::record::{CommandEnd, CommandStart};
+use self::record::CommandEnd;
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking;
 use crate::changes::ReportPoint;
@@ -67,7 +67,7 @@ pub fn run_locked(
         w.command.propagation.disable();
     }
     if let Err(denial) = admit(Moment::Run, Requester::Any, w, entry, &args.frame()) {
-        deny(w, denial, began, &ended);
+        deny(w, denial, entry);
         return None;
     }
     let is_write = entry.is(Flags::WRITE);
@@ -126,16 +126,9 @@ pub fn run_locked(
 }
 
 #[cold]
-fn deny(w: &mut Worker, denial: Denial, began: CommandStart, ended: &CommandEnd<'_>) {
+fn deny(w: &mut Worker, denial: Denial, entry: &CommandEntry) {
     denial.reply(w);
-    record::end(
-        w,
-        began,
-        &CommandEnd {
-            failed: true,
-            ..*ended
-        },
-    );
+    w.engine.stats.command(w.id, entry.id).reject();
 }
 
 /// Handles a handler's result. Returns the keys to wait for, or replaces the reply at `mark` with the error.
@@ -327,11 +320,14 @@ pub fn after_logging(w: &mut Worker, action: impl FnOnce(&mut Worker) + Send + '
     }
 }
 
-/// Logs and reports the writes that the running transaction has made so far. Its later writes form a new block in the
-/// log. The caller must be inside a [`Change`] that covers the transaction's shards.
+/// Logs and reports the writes that the running transaction has made before it changes the server's role. Its later
+/// writes form a new block in the log. The caller must be inside a [`Change`] that covers the transaction's shards.
 pub fn split_transaction(w: &mut Worker, locked: &Locked<'_>) {
     log_transaction(w);
-    w.command.transaction = Some(Transaction::default());
+    w.command.transaction = Some(Transaction {
+        has_changed_role: true,
+        ..Transaction::default()
+    });
     report_changes_now(w, locked);
 }
 

@@ -8,7 +8,10 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::Handler;
 use holdfast_commands::spec::{BeginSearch, Find, Flags, Spec};
 use holdfast_resp::Frame;
+use holdfast_scripting::ScriptFlags;
 use holdfast_storage::encoding::table::keys_equal;
+
+use crate::observe::runs_script;
 
 /// The declaration of a server command. Unlike a data command, it needs more than its keys: the session, and the state
 /// of a service such as search. `H` is the type of that service's handlers.
@@ -58,11 +61,11 @@ pub enum KeyPlan {
 }
 
 /// One command, or one subcommand.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CommandEntry {
     /// The command's declaration.
     pub spec: &'static Spec,
-    /// A copy of `spec.flags`, which saves a pointer dereference in each check.
+    /// `spec.flags`, unless the entry comes from [`Self::for_script`].
     flags: Flags,
     /// How the command runs.
     pub run: Run,
@@ -80,13 +83,63 @@ pub struct CommandEntry {
     pub id: usize,
     /// Subcommands, sorted by name.
     pub subs: Vec<&'static CommandEntry>,
+    /// For a command that runs a script: one copy of this entry for each subset of [`SCRIPT_FLAGS`]. Bit `n` of the
+    /// index stands for flag `n`.
+    script_forms: Vec<CommandEntry>,
 }
+
+/// The command flags that a script's own flags decide.
+const SCRIPT_FLAGS: [Flags; 3] = [Flags::WRITE, Flags::DENYOOM, Flags::STALE];
 
 impl CommandEntry {
     /// Returns `true` if the command is declared with this flag.
     #[inline]
     pub fn is(&self, flag: Flags) -> bool {
         self.flags.has(flag)
+    }
+
+    /// Returns `true` if the command has at least one of these flags.
+    #[inline]
+    pub fn is_any(&self, flags: Flags) -> bool {
+        self.flags.any(flags)
+    }
+
+    /// Returns `true` if the command may add to the replication log. A write pause applies to these commands.
+    #[inline]
+    pub fn may_replicate(&self) -> bool {
+        self.is_any(Flags::WRITE.or(Flags::MAY_REPLICATE))
+    }
+
+    /// Returns this command, such as EVAL, with the flags that follow from its script's flags. Admission then treats a
+    /// script that may write like any write command, and a `no-writes` script like a read.
+    pub fn for_script(&'static self, script: ScriptFlags) -> &'static Self {
+        if script.has(ScriptFlags::COMPAT) {
+            return self;
+        }
+        let writes = !script.has(ScriptFlags::NO_WRITES);
+        let needs_memory = writes && !script.has(ScriptFlags::ALLOW_OOM);
+        let allows_stale = script.has(ScriptFlags::ALLOW_STALE);
+        let index = usize::from(writes) | usize::from(needs_memory) << 1 | usize::from(allows_stale) << 2;
+        self.script_forms.get(index).unwrap_or(self)
+    }
+
+    fn with_script_forms(mut self) -> Self {
+        let form = |index: usize| {
+            let mut flags = self.flags.without(Flags::MAY_REPLICATE.or(Flags::STALE));
+            for (bit, flag) in SCRIPT_FLAGS.into_iter().enumerate() {
+                if index >> bit & 1 == 1 {
+                    flags = flags.or(flag);
+                }
+            }
+            Self {
+                flags,
+                ..self.clone()
+            }
+        };
+        if runs_script(&self) {
+            self.script_forms = (0..1 << SCRIPT_FLAGS.len()).map(form).collect();
+        }
+        self
     }
 
     /// Guesses the indexes of the key arguments, given the argument count `argc`. The guess can be wrong, so use it
@@ -211,7 +264,7 @@ impl Registry {
         specs.sort_by_key(|(s, ..)| s.name);
         let mut by_id: Vec<&'static CommandEntry> = Vec::new();
         let mut entry = |spec: &'static Spec, cost: Cost, run, subs| {
-            let entry = &*Box::leak(Box::new(CommandEntry {
+            let entry = CommandEntry {
                 spec,
                 flags: spec.flags,
                 run,
@@ -222,7 +275,9 @@ impl Registry {
                 may_take_long: !spec.flags.has(Flags::FAST) && !matches!(cost, Cost::Constant),
                 id: by_id.len(),
                 subs,
-            }));
+                script_forms: Vec::new(),
+            };
+            let entry = &*Box::leak(Box::new(entry.with_script_forms()));
             by_id.push(entry);
             entry
         };

@@ -8,6 +8,7 @@
 //!   -> local            this thread's Lua state and compiled scripts
 //!   -> budget           how much memory a script may use
 //! cache, libraries      sources by digest and by name, shared by all threads
+//! flags                 the flags of a script before it runs, for admission
 //! busy                  long-running scripts: kill requests and BUSY replies
 //! ```
 //!
@@ -17,6 +18,7 @@ mod budget;
 pub mod busy;
 pub mod cache;
 mod commit;
+mod flags;
 mod host;
 pub mod key_use;
 pub mod libraries;

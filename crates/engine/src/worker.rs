@@ -187,6 +187,10 @@ pub struct Transaction {
     /// True if shutdown interrupted the transaction. None of its commands are logged, so that the server does not load
     /// a partial transaction after a restart.
     pub is_void: bool,
+    /// True if a command of the transaction has changed the server's role.
+    pub has_changed_role: bool,
+    /// True if a command that is queued behind the running server command may write.
+    pub may_write_later: bool,
 }
 
 impl std::fmt::Debug for Transaction {

@@ -352,10 +352,10 @@ pub fn follow(
     });
     replication.follower.replace(None);
     replication.become_replica(all, host.clone(), port, node);
+    store_in_config(replication, &[host.as_bytes(), port.to_string().as_bytes()]);
     if was_primary {
         unblock_all(replication, all);
     }
-    store_in_config(replication, &[host.as_bytes(), port.to_string().as_bytes()]);
     replication
         .follower
         .replace(Some(Arc::new(PrimaryLink::new(host, port, node, down_since_ms))));
@@ -366,6 +366,14 @@ pub fn follow(
             tracing::error!(%error, "Cannot start the replication thread");
         }
     }
+}
+
+/// Makes a new replica ask for a full sync, because it is about to get writes that its primary does not have. `all` must
+/// lock every shard.
+pub fn require_full_sync(replication: &Replication, all: &mut Locked<'_>) {
+    replication.follower.halt(all);
+    replication.note_diverged();
+    replication.follower.resume();
 }
 
 /// Waits until this replica has applied every write that it has acknowledged. [`Replication::lacks_valid_data`] then
@@ -416,15 +424,24 @@ fn store_in_config(replication: &Replication, words: &[&[u8]]) {
 }
 
 /// Unblocks and disconnects the clients that are blocked in commands such as BLPOP or WAIT. This server is becoming a
-/// replica, and those commands can complete only on a primary.
+/// replica, and those commands can complete only on a primary. A client that follows redirects stays connected.
 fn unblock_all(replication: &Replication, all: &mut Locked<'_>) {
     const TEXT: &str =
         "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
     for client in replication.engine.clients.all() {
         if let Some(waiter) = client.waiter() {
             let mut reply = Reply::new(Vec::new(), waiter.proto);
-            reply.error(TEXT);
-            if blocking::unblock(&replication.engine, Some(all), &waiter, reply.as_bytes()) {
+            let redirect = client
+                .follows_redirects()
+                .then(|| replication.engine.redirect_to_primary())
+                .flatten();
+            match &redirect {
+                Some(redirect) => reply.error(&redirect.text()),
+                None => reply.error(TEXT),
+            }
+            if blocking::unblock(&replication.engine, Some(all), &waiter, reply.as_bytes())
+                && redirect.is_none()
+            {
                 client.kill();
             }
         }

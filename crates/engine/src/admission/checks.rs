@@ -108,9 +108,8 @@ pub(super) fn script_acl(
 /// Refuses writes in a read-only script.
 #[inline(always)]
 pub(super) fn script_may_write(script: &ScriptState, entry: &CommandEntry) -> Checked {
-    let writes = entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
     deny_if(
-        writes && !script.may_write,
+        entry.may_replicate() && !script.may_write,
         "ERR Write commands are not allowed from read-only scripts.",
     )
 }
@@ -219,13 +218,36 @@ fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
 }
 
 /// Refuses a command that the server's state does not allow. Possible reasons are a disk error, too few replicas, the
-/// server's role, and data that is still loading.
+/// server's role, and data that is still loading. A replica sends a client that can follow redirects to its primary.
 #[inline(always)]
 pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
-    match session.engine.refusal(entry, Some(session)) {
-        Some(text) => Err(Denial::Error(text)),
-        None => Ok(()),
+    if session.engine.may_refuse() {
+        redirect_or_refuse(session, entry)?;
     }
+    Ok(())
+}
+
+#[inline(never)]
+fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
+    let engine = &session.engine;
+    let needs_primary = |e: &CommandEntry| e.is(Flags::WRITE) || (e.is(Flags::READONLY) && !session.readonly);
+    let is_redirected = || match &session.multi {
+        Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| needs_primary(e)),
+        Some(_) | None => needs_primary(entry),
+    };
+    if session.client.follows_redirects()
+        && is_redirected()
+        && let Some(redirect) = engine.redirect_to_primary()
+    {
+        // During a failover, the new primary may still be a replica and send the client back.
+        return Err(match engine.has_write_pause() {
+            true => Denial::Wait(WaitReason::Pause.until_woken()),
+            false => redirect.into(),
+        });
+    }
+    engine
+        .refusal(entry, Some(session))
+        .map_or(Ok(()), |text| Err(Denial::Error(text)))
 }
 
 /// Refuses a client that blocked before a restore began. It would otherwise consume the restored data.
@@ -236,14 +258,28 @@ pub(super) fn waiter_restore(w: &Worker, waiter: &Waiter) -> Checked {
         .map_or(Ok(()), |text| Err(text.into()))
 }
 
-/// Refuses to run a script on a stale or read-only replica, unless the script's flags allow it.
+/// Refuses to run a script in a cluster or on a stale or read-only replica, unless the script's flags allow it.
 #[inline(always)]
 pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
+    deny_if(
+        script.flags.has(ScriptFlags::NO_CLUSTER) && w.router.is_some(),
+        "ERR Can not run script on cluster, 'no-cluster' flag is set.",
+    )?;
     deny_if(
         w.engine.is_stale() && !script.flags.has(ScriptFlags::ALLOW_STALE),
         STALE,
     )?;
-    deny_if(declares_writes(script) && w.engine.is_read_only(), READONLY)
+    deny_if(declares_writes(script) && is_read_only(w), READONLY)
+}
+
+/// Refuses a function that was admitted with `no-writes` and has since been replaced by one that may write. It would
+/// otherwise write during a pause.
+#[inline(always)]
+pub(super) fn script_admitted_as_write(script: &ScriptState, w: &Worker, entry: &CommandEntry) -> Checked {
+    deny_if(
+        script.may_write && !entry.may_replicate() && (w.router.is_some() || w.engine.is_paused()),
+        "TRYAGAIN The function was replaced by one that may write",
+    )
 }
 
 /// Checks memory and disk before a script starts. Evicts keys if needed, and sets `script.out_of_memory`.
@@ -262,6 +298,11 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);
     if declares_writes(script) {
         accepts_writes(w)?;
+        deny_if(
+            !script.may_write,
+            "ERR Can not execute a script with write flag using *_ro command.",
+        )?;
+        has_enough_replicas(w)?;
         deny_if(script.out_of_memory, OOM)?;
     }
     Ok(())
@@ -278,15 +319,14 @@ pub(super) fn server_state_until_first_write(
     if script.wrote {
         return Ok(());
     }
-    if let Some(text) = w.engine.too_few_replicas() {
-        deny_if(entry.is(Flags::WRITE), text)?;
-    }
     deny_if(
         !entry.is(Flags::STALE) && w.engine.is_stale(),
         "ERR Can not execute the command on a stale replica",
     )?;
     if entry.is(Flags::WRITE) {
+        deny_if(is_read_only(w), READONLY)?;
         accepts_writes(w)?;
+        has_enough_replicas(w)?;
     }
     deny_if(script.out_of_memory && entry.is(Flags::DENYOOM), OOM)
 }
@@ -398,10 +438,7 @@ pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
 /// Refuses a client's write if the server has become a read-only replica since the command arrived.
 #[inline(always)]
 pub(super) fn role(w: &Worker, entry: &CommandEntry) -> Checked {
-    deny_if(
-        entry.is(Flags::WRITE) && w.source == Source::Clients && w.engine.is_read_only(),
-        READONLY,
-    )
+    deny_if(entry.is(Flags::WRITE) && is_read_only(w), READONLY)
 }
 
 /// Checks that this primary still has its lease, the time-limited right to serve its slots.
@@ -420,6 +457,20 @@ fn declares_writes(script: &ScriptState) -> bool {
     !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::NO_WRITES)
 }
 
+/// Returns `true` if the server's role forbids the running command to write. A transaction that has itself made the
+/// server a replica may finish, because it was admitted as a whole.
+#[inline(always)]
+fn is_read_only(w: &Worker) -> bool {
+    let has_changed_role = || w.command.transaction.as_ref().is_some_and(|t| t.has_changed_role);
+    w.source == Source::Clients && w.engine.is_read_only() && !has_changed_role()
+}
+
+fn has_enough_replicas(w: &Worker) -> Checked {
+    w.engine
+        .too_few_replicas()
+        .map_or(Ok(()), |text| Err(text.into()))
+}
+
 /// Refuses writes from clients after a disk error or a Sentinel failover. Never refuses a write that comes from the AOF
 /// or from the primary.
 fn accepts_writes(w: &Worker) -> Checked {
@@ -431,10 +482,8 @@ fn accepts_writes(w: &Worker) -> Checked {
 
 /// Returns `true` for commands that Redis refuses on a replica's connection. Redis treats monitors as replicas too.
 fn uses_keyspace(entry: &CommandEntry) -> bool {
-    entry
-        .spec
-        .flags
-        .any(Flags::READONLY.or(Flags::WRITE).or(Flags::MAY_REPLICATE))
+    entry.is(Flags::READONLY)
+        || entry.may_replicate()
         || entry.is(Flags::PUBLISHES)
         || observe::runs_script(entry)
 }

@@ -320,7 +320,7 @@ fn decide<'f>(
     let mut routing = Routing::new(view);
     let mut writes = false;
     for (entry, frame) in commands {
-        writes |= entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
+        writes |= entry.may_replicate();
         routing.command(entry, by == RoutedFor::Transaction);
         let mut keys = KeyRefs::new();
         // Ignore malformed arguments here, because the command's handler reports them.

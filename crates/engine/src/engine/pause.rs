@@ -78,7 +78,7 @@ impl Engine {
         self.has_write_pause() || self.is_paused_by_client()
     }
 
-    fn has_write_pause(&self) -> bool {
+    pub(crate) fn has_write_pause(&self) -> bool {
         self.pauses.holds.load(Ordering::Acquire) != 0
     }
 
@@ -91,6 +91,19 @@ impl Engine {
         match self.pauses.until_ms.load(Ordering::Acquire) {
             0 => None,
             until => u64::try_from(until - self.steady_ms()).ok().filter(|ms| *ms > 0),
+        }
+    }
+
+    /// Returns the fields `paused_reason`, `paused_actions` and `paused_timeout_milliseconds` of INFO, as in Valkey. The
+    /// server's own pauses have no timeout.
+    pub fn describe_pause(&self) -> (&'static str, &'static str, u64) {
+        let holds = self.pauses.holds.load(Ordering::Acquire);
+        match self.client_pause_left_ms() {
+            Some(ms) if self.pauses.is_for_all.load(Ordering::Relaxed) => ("client_pause", "all", ms),
+            _ if holds & WritePause::Shutdown as u8 != 0 => ("shutdown_in_progress", "write", 0),
+            _ if holds != 0 => ("failover_in_progress", "write", 0),
+            Some(ms) => ("client_pause", "write", ms),
+            None => ("none", "none", 0),
         }
     }
 
@@ -130,7 +143,7 @@ impl Engine {
     /// the throttle has stopped writes completely.
     #[cold]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> Option<Wait> {
-        let writes = |e: &CommandEntry| e.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
+        let writes = |e: &CommandEntry| e.may_replicate();
         let runs_writes =
             || entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e)));
         let timeout_ms = self.client_pause_left_ms();

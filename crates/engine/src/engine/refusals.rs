@@ -14,6 +14,7 @@ use super::Engine;
 use crate::client::{Client, flag};
 use crate::observe;
 use crate::registry::CommandEntry;
+use crate::routing::route::Redirect;
 use crate::session::{Multi, Session};
 
 /// The reasons why commands are currently refused.
@@ -159,6 +160,21 @@ impl Engine {
     /// Sets whether commands are refused because this primary has lost its data and waits to be replaced.
     pub fn set_data_lost(&self, on: bool) {
         self.set_refusal(refuse::DATA_LOST, on);
+    }
+
+    /// Returns `false` if [`Self::refusal`] would be `None` for every command.
+    #[inline(always)]
+    pub(crate) fn may_refuse(&self) -> bool {
+        self.refusals.bits.load(Ordering::Relaxed) != 0
+    }
+
+    /// Returns the redirect for clients that have sent CLIENT CAPA REDIRECT, if this is a replica outside a cluster.
+    pub fn redirect_to_primary(&self) -> Option<Redirect> {
+        if !self.role.is_replica() || self.routing.get().is_some() {
+            return None;
+        }
+        let (host, port) = self.config.replicaof()?;
+        Some(Redirect::Primary(format!("{host}:{port}")))
     }
 
     /// Returns the error reply if the server's state forbids this command. Without a `session`, the answer applies to

@@ -37,6 +37,8 @@ pub enum Redirect {
     Moved(u16, String),
     /// The key belongs on the migration target. Holds the slot and the target's address.
     Ask(u16, String),
+    /// This server is a replica outside a cluster. Holds the address of its primary.
+    Primary(String),
     /// The client must wait briefly, and gets no error. Either this node is about to get its lease, or the slot's
     /// previous owner is about to stop serving the slot.
     Wait,
@@ -55,6 +57,7 @@ impl Redirect {
             Self::Unbound => "CLUSTERDOWN Hash slot not served".into(),
             Self::Moved(slot, address) => format!("MOVED {slot} {address}"),
             Self::Ask(slot, address) => format!("ASK {slot} {address}"),
+            Self::Primary(address) => format!("REDIRECT {address}"),
             // `Wait` normally delays the command. This error is used only where a delay is impossible.
             Self::Wait => "TRYAGAIN The slot is being transferred to another node".into(),
             Self::NotImported(slot) => format!("ERR no migration is importing slot {slot}"),
@@ -74,7 +77,7 @@ impl Redirect {
                 );
             }
             Self::Unbound => "ERR Script attempted to access a slot not served",
-            Self::Unstable | Self::Moved(..) | Self::Ask(..) | Self::NotImported(_) => {
+            Self::Unstable | Self::Moved(..) | Self::Ask(..) | Self::Primary(_) | Self::NotImported(_) => {
                 "ERR Script attempted to access a non local key in a cluster node"
             }
         };
@@ -120,6 +123,7 @@ pub struct Routing<'v, 'k> {
     writes: bool,
     implies_asking: bool,
     migrate: bool,
+    /// True if all commands take shard channels instead of keys.
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
@@ -138,7 +142,7 @@ impl<'v, 'k> Routing<'v, 'k> {
             writes: false,
             implies_asking: false,
             migrate: false,
-            pubsub: false,
+            pubsub: true,
             cursor: false,
         }
     }
@@ -148,14 +152,14 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.slot.map(|(slot, _)| slot)
     }
 
-    /// Records the flags of a command that affect routing. The caller must then add the command's keys. Inside a
-    /// transaction, shard channels are routed like ordinary keys, as in Redis.
+    /// Records the flags of a command that affect routing. The caller must then add the command's keys. In a
+    /// transaction that also uses keys, shard channels are routed like keys.
     pub fn command(&mut self, entry: &CommandEntry, in_transaction: bool) {
         self.writes |= entry.is(Flags::WRITE);
         self.implies_asking |= entry.is(Flags::ASKING);
         self.migrate |= !in_transaction && entry.is(Flags::MIGRATES_KEYS);
         self.cursor |= entry.is(Flags::SLOT_CURSOR);
-        self.pubsub |= !in_transaction && entry.is(Flags::SHARDED_PUBSUB);
+        self.pubsub &= entry.is(Flags::SHARDED_PUBSUB);
     }
 
     /// Adds a key and its slot. `exists` is called only if the key's existence affects routing.

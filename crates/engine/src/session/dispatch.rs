@@ -7,6 +7,7 @@ use holdfast_resp::Frame;
 
 use super::{Flow, Interruption, Plan, Session};
 use crate::admission::{Denial, Moment, Requester, admit, slots};
+use crate::observe::runs_script;
 use crate::registry::{CommandEntry, LookupError, Registry};
 use crate::routing::route;
 use crate::wait::{Wait, WaitReason};
@@ -26,11 +27,13 @@ const MAX_ECHOED_BYTES: usize = 128;
 impl Session {
     #[inline(always)]
     pub(super) fn check_and_run(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
-        w.counters.commands += 1;
-        let Some(entry) = plan.found else {
+        let Some(mut entry) = plan.found else {
             return self.reject_unknown(plan.frame, w).into_interruption();
         };
         self.note_command(entry.id);
+        if runs_script(entry) {
+            entry = self.with_script_flags(entry, plan.frame, w);
+        }
         let requester = Requester::Client(self, plan.keys);
         if let Err(denial) = admit(Moment::BeforeLock, requester, w, entry, plan.frame) {
             return self.deny(entry, denial, w).into_interruption();
@@ -39,6 +42,25 @@ impl Session {
             return self.enqueue(entry, *plan.frame, w).into_interruption();
         }
         self.run(entry, plan, w)
+    }
+
+    /// Applies the flags of a command's script. The script is not looked up while no check depends on its flags. If
+    /// that changes before the script starts, the checks for [`Requester::Script`] still apply.
+    #[inline(never)]
+    fn with_script_flags(
+        &self,
+        entry: &'static CommandEntry,
+        frame: &Frame<'_>,
+        w: &Worker,
+    ) -> &'static CommandEntry {
+        let engine = &self.engine;
+        let matters = engine.may_refuse()
+            || engine.may_pause()
+            || w.settings.maxmemory > 0
+            || w.router.is_some()
+            || self.multi.is_some();
+        let flags = matters.then(|| engine.scripts.flags_of(entry, frame)).flatten();
+        flags.map_or(entry, |flags| entry.for_script(flags))
     }
 
     #[cold]

@@ -154,7 +154,10 @@ fn asking(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn set_readonly(call: &mut Call<'_, '_>, on: bool) -> ServerResult {
-    call.server.cluster.get().ok_or_else(off)?;
+    // Outside a cluster, a replica redirects only clients that have asked for it.
+    if !call.session.client.follows_redirects() {
+        call.server.cluster.get().ok_or_else(off)?;
+    }
     call.session.readonly = on;
     call.session.client.set_flag(flag::READONLY, on);
     call.ok()

@@ -109,12 +109,17 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         call.w.reply.simple("OK Already connected to specified master");
         return Ok(holdfast_engine::session::Flow::Continue);
     }
+    let transaction = call.w.command.transaction.as_ref();
+    let may_write_later = transaction.is_some_and(|transaction| transaction.may_write_later);
     log_pending_writes(call);
     call.with_all(|all, _| -> Result<(), ServerError> {
         refuse_during_failover(&server)?;
         tracing::info!("REPLICAOF {host}:{port} enabled (user request from '{who}')");
         let functions = server.engine.scripts.libraries.change();
         replica::follow(&server.replication, all, &functions, host, port, None);
+        if may_write_later {
+            replica::require_full_sync(&server.replication, all);
+        }
         Ok(())
     })?;
     call.ok()

@@ -197,7 +197,8 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             let change = Change::begin(call.w, ChangeKind::Transaction);
             let mark = call.w.reply.mark();
             call.w.reply.array(multi.queue.len());
-            for (entry, owned) in &multi.queue {
+            let last_write = multi.queue.iter().rposition(|(entry, _)| entry.may_replicate());
+            for (index, (entry, owned)) in multi.queue.iter().enumerate() {
                 let Some(frame) = owned.frame() else { continue };
                 let args = Args::new(&frame);
                 let requester = Requester::Queued(call.session);
@@ -216,6 +217,9 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                         execute::run_locked(call.w, &caller, entry, handler, args, &mut locked);
                     }
                     Run::Server(handler) => {
+                        if let Some(transaction) = &mut call.w.command.transaction {
+                            transaction.may_write_later = last_write > Some(index);
+                        }
                         match call
                             .session
                             .run_server(entry, handler, args, call.w, Some(&mut locked))

@@ -11,7 +11,6 @@ use holdfast_engine::scripting::busy::ScriptKind;
 use holdfast_engine::scripting::cache::{Script, parse_sha, sha_of};
 use holdfast_engine::scripting::local::{CompiledScript, Local};
 use holdfast_engine::scripting::run::{self, ScriptJob};
-use holdfast_scripting::ScriptFlags;
 
 use super::{READ_ONLY_KEYS_NOTE, READ_WRITE_KEYS_NOTE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
@@ -88,7 +87,9 @@ const EVALSHA: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "evalsha",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED),
+        flags: flags!(
+            Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED, CALLS_DIGEST
+        ),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, UPDATE))],
         group: CommandGroup::Scripting,
@@ -111,7 +112,7 @@ const EVALSHA_RO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "evalsha_ro",
         arity: -3,
-        flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS),
+        flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, CALLS_DIGEST),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::Scripting,
@@ -191,10 +192,6 @@ fn run_loaded(
 ) -> ServerResult {
     let script = &loaded.script;
     script.used(call.w.steady_ms);
-    let writes = !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::NO_WRITES);
-    if read_only && writes {
-        return Err(ServerError::new(super::fcall::WRITES));
-    }
     let job = ScriptJob {
         kind: ScriptKind::Script,
         name: &script.hex,

@@ -9,16 +9,13 @@ use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spe
 use holdfast_engine::scripting::busy::ScriptKind;
 use holdfast_engine::scripting::local::Local;
 use holdfast_engine::scripting::run::{self, ScriptJob};
-use holdfast_scripting::{ScriptError, ScriptFlags};
+use holdfast_scripting::ScriptError;
 
 use super::{READ_ONLY_KEYS_NOTE, READ_WRITE_KEYS_NOTE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&FCALL, &FCALL_RO];
-
-/// The error that a `_RO` command returns for a script that may write.
-pub(super) const WRITES: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 const FCALL: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -110,9 +107,6 @@ fn run_function(call: &mut Call<'_, '_>, local: &mut Local, args: Args<'_>, read
         .function(args.get(1))
         .ok_or_else(|| ServerError::new(NONE))?;
     let keys = number_of_keys(&args, "ERR Bad number of keys provided")?;
-    if read_only && !function.flags.has(ScriptFlags::NO_WRITES) {
-        return Err(ServerError::new(WRITES));
-    }
     let job = ScriptJob {
         kind: ScriptKind::Function,
         name: &String::from_utf8_lossy(&function.name),
