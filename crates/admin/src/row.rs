@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt::{self, Display, Formatter};
+use std::io::Write;
 
 /// One line of an INFO section.
 #[derive(Debug)]
@@ -12,8 +13,9 @@ pub enum InfoLine {
     Group {
         /// The start of the line's name, such as `db` or `cmdstat_`.
         prefix: &'static str,
-        /// The variable part of the line's name, such as `0` in `db0`, or `get` in `cmdstat_get`.
-        label: String,
+        /// The variable part of the line's name, such as `0` in `db0`, or `get` in `cmdstat_get`. An error
+        /// code can have any bytes.
+        label: Vec<u8>,
         /// The fields, in print order.
         rows: Vec<InfoRow>,
     },
@@ -35,9 +37,9 @@ pub struct InfoRow {
 }
 
 impl InfoRow {
-    /// Returns `true` if the field is a constant that exists only for compatibility with Redis. The help text of such a
-    /// field starts with "Always".
-    pub fn is_placeholder(&self) -> bool {
+    /// Returns `true` if the field describes a mechanism of Redis that Holdfast lacks, so that its value never changes.
+    /// The help text of such a field starts with "Always".
+    pub fn is_constant(&self) -> bool {
         self.help.starts_with("Always")
     }
 }
@@ -104,8 +106,8 @@ impl InfoLines {
     }
 
     /// Appends one [`InfoLine::Group`].
-    pub fn group(&mut self, prefix: &'static str, label: impl Display, rows: Vec<InfoRow>) {
-        let label = label.to_string();
+    pub fn group(&mut self, prefix: &'static str, label: impl Into<Vec<u8>>, rows: Vec<InfoRow>) {
+        let label = label.into();
         self.0.push(InfoLine::Group { prefix, label, rows });
     }
 }
@@ -167,19 +169,24 @@ macro_rules! from_integers {
 
 from_integers!(bool, u16, u32, u64, u128, usize, i32, i64, i128);
 
-impl Display for InfoLine {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+impl InfoLine {
+    /// Appends the line and its line ending to `out`.
+    pub fn write(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Single(row) => write!(f, "{}:{}", row.name, row.value),
+            Self::Single(row) => {
+                let _always = write!(out, "{}:{}", row.name, row.value);
+            }
             Self::Group { prefix, label, rows } => {
-                write!(f, "{prefix}{label}:")?;
+                out.extend(prefix.bytes());
+                // Clients take `#` for the start of a comment, and `:` for the end of the name.
+                out.extend(label.iter().map(|b| if b"#:".contains(b) { b'_' } else { *b }));
                 for (index, row) in rows.iter().enumerate() {
-                    let separator = if index == 0 { "" } else { "," };
-                    write!(f, "{separator}{}={}", row.name, row.value)?;
+                    let separator = if index == 0 { ':' } else { ',' };
+                    let _always = write!(out, "{separator}{}={}", row.name, row.value);
                 }
-                Ok(())
             }
         }
+        out.extend(b"\r\n");
     }
 }
 

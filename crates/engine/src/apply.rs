@@ -459,7 +459,6 @@ impl Applier {
             known: &[],
         };
         let w = &mut self.w;
-        w.counters.commands += 1;
         w.command.issuer.client_id = 0;
         w.command.issuer.tracker = None;
         let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(&frame), locked);
@@ -493,7 +492,6 @@ impl Applier {
         let Run::Server(handler) = entry.run else {
             return Ok(());
         };
-        self.w.counters.commands += 1;
         self.w.command.issuer.client_id = 0;
         self.w.command.issuer.tracker = None;
         let _its_own = self

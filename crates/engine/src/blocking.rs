@@ -31,7 +31,7 @@ use alarms::Alarms;
 
 pub use crate::client::Waiter;
 pub use serve::{cron, serve_ready};
-pub use wake::{cancel, unblock};
+pub use wake::{cancel, time_out, unblock};
 
 type Key = (u32, Box<[u8]>);
 
@@ -67,6 +67,8 @@ pub struct ForAcks<'a> {
     pub proto: Proto,
     /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
+    /// False if the command waits forever.
+    pub has_timeout: bool,
 }
 
 /// Server-wide state of blocked clients: their count, their order of arrival, and their scheduled retries.
@@ -119,6 +121,7 @@ impl Blocking {
         let waiter = Arc::new(Waiter {
             db,
             on_timeout: wait.on_timeout,
+            has_timeout: wait.timeout_ms.is_some(),
             key_arguments: wait.keys.clone(),
             place,
             shards: locked.held(),

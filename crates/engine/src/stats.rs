@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::defrag::DefragStats;
 use crate::observe::histogram::{Distribution, Histogram};
-use crate::registry::Registry;
+use crate::registry::{CommandEntry, Registry, Run};
 
 macro_rules! counters {
     ($($(#[$m:meta])* $name:ident),* $(,)?) => {
@@ -34,7 +34,7 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Commands executed.
+    /// Commands executed. No thread counts them here: [`Stats::total`] adds up the calls of all commands.
     commands,
     /// Connections accepted.
     connections,
@@ -124,6 +124,11 @@ impl CommandRow {
         }
     }
 
+    /// Records that a call replied with an error, if [`Self::call`] does not know that.
+    pub fn fail(&self) {
+        bump(&self.failed, 1);
+    }
+
     /// Records a rejected call.
     pub fn reject(&self) {
         bump(&self.rejected, 1);
@@ -140,11 +145,14 @@ fn bump(cell: &AtomicU64, by: u64) {
 }
 
 /// One thread's error reply counts, by error code.
-type Errors = Mutex<BTreeMap<Box<str>, u64>>;
+type Errors = Mutex<BTreeMap<Box<[u8]>, u64>>;
 
 /// Maximum number of distinct error codes. A limit is needed because DEBUG ERROR and scripts can produce arbitrary
 /// codes. If it is exceeded, error statistics are disabled, as in Redis 7.2.
 const MAX_ERROR_CODES: usize = 128;
+
+/// An error has a code of its own only if a space follows within this many bytes. Otherwise it counts as `ERR`.
+const MAX_ERROR_CODE_BYTES: usize = 31;
 
 /// The statistics of all threads.
 #[derive(Debug)]
@@ -153,6 +161,9 @@ pub struct Stats {
     /// A thread's counters are created by its first command, because most of the threads never run one.
     commands: Box<[OnceLock<Box<[CommandRow]>>]>,
     errors: Box<[Errors]>,
+    /// The index of an additional row for blocked commands, which any thread may end. The lock keeps them from updating
+    /// the row at the same time.
+    unblocked_row: Mutex<usize>,
     /// True if there were too many error codes. Error statistics then stay off until they are reset.
     errors_off: AtomicBool,
     /// Time spent removing expired keys in the background, in microseconds.
@@ -175,9 +186,10 @@ impl Stats {
     /// Creates the counters. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
-            rows: (0..rows).map(|_| Row::default()).collect(),
-            commands: (0..rows).map(|_| OnceLock::new()).collect(),
-            errors: (0..rows).map(|_| Errors::default()).collect(),
+            rows: (0..=rows).map(|_| Row::default()).collect(),
+            commands: (0..=rows).map(|_| OnceLock::new()).collect(),
+            errors: (0..=rows).map(|_| Errors::default()).collect(),
+            unblocked_row: Mutex::new(rows),
             errors_off: AtomicBool::new(false),
             expire_us: AtomicU64::new(0),
             expire_caps: AtomicU64::new(0),
@@ -203,6 +215,21 @@ impl Stats {
                 .collect()
         };
         &self.commands[row].get_or_init(create)[id]
+    }
+
+    /// Records the end of a blocked command that is answered without running again. `error` is its error reply, if any.
+    /// A server command's call was already counted when its handler returned.
+    pub(crate) fn note_unblocked(&self, entry: &CommandEntry, error: Option<&[u8]>) {
+        let row = self.unblocked_row.lock();
+        let command = self.command(*row, entry.id);
+        if matches!(entry.run, Run::Data(_)) {
+            command.call(false, 0, false);
+        }
+        if let Some(text) = error {
+            command.fail();
+            self.rows[*row].errors.fetch_add(1, Ordering::Relaxed);
+            self.note_error(*row, text);
+        }
     }
 
     /// Returns the command counters of each thread that has any.
@@ -248,10 +275,13 @@ impl Stats {
         if self.errors_off.load(Ordering::Relaxed) {
             return;
         }
-        let code = text.split(|b| b.is_ascii_whitespace()).next().unwrap_or_default();
-        let code = String::from_utf8_lossy(&code[..code.len().min(32)]);
+        let end = text
+            .iter()
+            .take(MAX_ERROR_CODE_BYTES)
+            .position(|b| b" \r\n".contains(b));
+        let code = end.map_or(&b"ERR"[..], |end| &text[..end]);
         let mut errors = self.errors[row].lock();
-        if let Some(count) = errors.get_mut(&*code) {
+        if let Some(count) = errors.get_mut(code) {
             *count += 1;
         } else if errors.len() < MAX_ERROR_CODES {
             errors.insert(code.into(), 1);
@@ -271,7 +301,7 @@ impl Stats {
     }
 
     /// Returns the error counts of all threads, by error code.
-    pub fn error_totals(&self) -> BTreeMap<Box<str>, u64> {
+    pub fn error_totals(&self) -> BTreeMap<Box<[u8]>, u64> {
         let mut totals = BTreeMap::new();
         for row in &self.errors {
             for (code, count) in row.lock().iter() {
@@ -282,7 +312,7 @@ impl Stats {
             self.disable_error_stats();
         }
         if self.errors_off.load(Ordering::Relaxed) {
-            totals = BTreeMap::from([("ERRORSTATS_DISABLED".into(), 1)]);
+            totals = BTreeMap::from([(b"ERRORSTATS_DISABLED"[..].into(), 1)]);
         }
         totals
     }
@@ -313,6 +343,11 @@ impl Stats {
     pub fn total(&self) -> Counters {
         let mut total = Counters::default();
         self.rows.iter().for_each(|r| r.sum_into(&mut total));
+        let calls = self
+            .command_rows()
+            .flatten()
+            .map(|row| row.calls.load(Ordering::Relaxed));
+        total.commands = calls.sum();
         total
     }
 

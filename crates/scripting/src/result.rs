@@ -40,13 +40,15 @@ enum ResultFrame {
 }
 
 /// The remaining budget for converting a script's result to a reply. It limits both reply size and work.
-struct ResultBudget {
+struct ResultBudget<'a> {
     /// Maximum length of the reply buffer, in bytes. If the buffer grows beyond this length, the result is too large.
     end: usize,
     steps: usize,
+    /// See `Vm::write`.
+    on_error: &'a mut dyn FnMut(&[u8], bool),
 }
 
-impl ResultBudget {
+impl ResultBudget<'_> {
     fn spend(&mut self, steps: usize, reply: &Reply) -> Result<()> {
         match self.steps.checked_sub(steps) {
             Some(left) if reply.len() <= self.end => {
@@ -71,10 +73,12 @@ pub(crate) fn write(
     resp: Proto,
     reply: &mut Reply,
     most: usize,
+    on_error: &mut dyn FnMut(&[u8], bool),
 ) -> Result<()> {
     let mut budget = ResultBudget {
         end: reply.len().saturating_add(most.min(MAX_OUTPUT_BYTES)),
         steps: MAX_STEPS,
+        on_error,
     };
     if !value.is_table() {
         begin(names, value, resp, reply, &mut budget)?;
@@ -127,7 +131,7 @@ fn begin(
     value: Value,
     resp: Proto,
     reply: &mut Reply,
-    budget: &mut ResultBudget,
+    budget: &mut ResultBudget<'_>,
 ) -> Result<Option<ResultFrame>> {
     match value {
         Value::String(text) => reply.bulk(&text.as_bytes()),
@@ -148,11 +152,16 @@ fn begin_table(
     names: &ReplyFieldNames,
     table: &Table,
     reply: &mut Reply,
-    budget: &mut ResultBudget,
+    budget: &mut ResultBudget<'_>,
 ) -> Result<Option<ResultFrame>> {
     if let Value::String(text) = table.raw_get(&names.err)? {
         let bytes = text.as_bytes();
-        reply.error_bytes(bytes.strip_prefix(b"-").unwrap_or(&bytes));
+        let text = bytes.strip_prefix(b"-").unwrap_or(&bytes);
+        reply.error_bytes(text);
+        (budget.on_error)(
+            text,
+            matches!(table.raw_get(&names.counted)?, Value::Boolean(true)),
+        );
         return Ok(None);
     }
     if let Value::String(text) = table.raw_get(&names.ok)? {

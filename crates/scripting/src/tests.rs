@@ -75,7 +75,7 @@ fn eval_on(vm: &Vm, host: &mut Strings, source: &str) -> String {
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
     let arguments = vm.arguments(keys.into_iter(), [b"a1".as_slice()].into_iter());
     match vm.run(&script, arguments.unwrap(), LIMIT, host) {
-        Ok(answer) => vm.write(answer, &mut reply, usize::MAX),
+        Ok(answer) => vm.write(answer, &mut reply, usize::MAX, &mut |_, _| {}),
         Err(e) => {
             let place = e.place.map(|(s, l)| format!(" at {s}:{l}")).unwrap_or_default();
             let stopped = if e.stopped { " stopped" } else { "" };
@@ -220,7 +220,7 @@ fn every_table_that_a_script_can_reach_is_read_only() {
     let arguments = vm.arguments(std::iter::empty(), std::iter::empty()).unwrap();
     let answer = vm.call(b"walk", arguments, LIMIT, &mut Strings::default());
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
-    vm.write(answer.unwrap().unwrap(), &mut reply, usize::MAX);
+    vm.write(answer.unwrap().unwrap(), &mut reply, usize::MAX, &mut |_, _| {});
     assert_eq!(reply.as_bytes(), b"$3\r\nown\r\n");
 }
 
@@ -491,7 +491,7 @@ fn libraries() {
         let mut reply = Reply::new(Vec::new(), Proto::Resp2);
         let arguments = vm.arguments([b"k".as_slice()].into_iter(), [b"a".as_slice()].into_iter());
         match vm.call(name, arguments.unwrap(), LIMIT, &mut Strings::default()) {
-            Some(Ok(answer)) => vm.write(answer, &mut reply, usize::MAX),
+            Some(Ok(answer)) => vm.write(answer, &mut reply, usize::MAX, &mut |_, _| {}),
             Some(Err(e)) => reply.error(&format!("{} {:?}", String::from_utf8_lossy(&e.text), e.place)),
             None => reply.null(),
         }

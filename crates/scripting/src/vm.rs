@@ -262,21 +262,30 @@ impl Vm {
         }
     }
 
-    /// Returns `true` if the script's result is an error that the statistics already include. This is the case when the
-    /// script passes on a command's error, as in `return redis.pcall(...)`.
-    pub fn is_counted(&self, answer: &ScriptReturn) -> bool {
-        match &answer.value {
-            Value::Table(t) => matches!(t.raw_get(&self.state.names.counted), Ok(Value::Boolean(true))),
-            _ => false,
-        }
-    }
-
     /// Writes a script's result as a reply. Writes an error instead if the reply would exceed `most` bytes.
-    pub fn write(&self, answer: ScriptReturn, reply: &mut Reply, most: usize) {
+    ///
+    /// Calls `on_error` for each error in the reply. Its second argument is `true` if the statistics already include
+    /// the error, as in `return redis.pcall(...)`.
+    pub fn write(
+        &self,
+        answer: ScriptReturn,
+        reply: &mut Reply,
+        most: usize,
+        on_error: &mut dyn FnMut(&[u8], bool),
+    ) {
         let mark = reply.mark();
-        if let Err(error) = result::write(&self.state.names, answer.value, answer.resp, reply, most) {
+        if let Err(error) = result::write(
+            &self.state.names,
+            answer.value,
+            answer.resp,
+            reply,
+            most,
+            on_error,
+        ) {
             reply.truncate_to(mark);
-            reply.error(&format!("ERR {}", text_of(&error)));
+            let text = format!("ERR {}", text_of(&error));
+            reply.error(&text);
+            on_error(text.as_bytes(), false);
         }
     }
 

@@ -23,7 +23,6 @@ use holdfast_config::ModuleCompatibility;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
-use holdfast_engine::worker::Worker;
 use holdfast_resp::{ModuleStyle, Reply};
 
 use crate::draft::ChangeOutcome;
@@ -139,7 +138,6 @@ where
         work.await
             .map(Bytes::from_owner)
             .unwrap_or_else(|ServerError(text)| {
-                Worker::with(|w, _| w.count_error(text.as_bytes()));
                 let mut reply = Reply::new(Vec::new(), proto);
                 reply.error(&text);
                 reply.into_inner().into()

@@ -1,6 +1,6 @@
 //! The fields of INFO, with one file per section and one typed [`row::InfoRow`] per field. The fields are named as in
-//! Redis 7.2 and computed from a [`Snapshot`]. If Holdfast lacks a feature, its fields look as they do in Redis with
-//! that feature disabled.
+//! Redis 7.2 and computed from a [`Snapshot`]. Every value is true: a field that Holdfast cannot measure is left out.
+//! docs/reference/compatibility.md lists those, and the fields that are constant.
 //!
 //! Names and formats follow <https://redis.io/commands/info> and the replies of Redis 7.0.15.
 
@@ -18,7 +18,7 @@ mod server;
 mod snapshot;
 mod stats;
 
-use std::fmt::Write;
+use std::io::Write;
 
 use holdfast_admin::row::{self, InfoLine, InfoLines};
 
@@ -66,15 +66,15 @@ const SECTIONS: &[InfoSection] = &[
 
 /// Returns the INFO text. `wanted` holds case-insensitive section names, `default`, `all` or `everything`. An empty
 /// list means `default`, and unknown names are ignored.
-pub fn text(snapshot: &Snapshot<'_>, wanted: &[&[u8]]) -> String {
-    let mut out = String::with_capacity(8 << 10);
+pub fn text(snapshot: &Snapshot<'_>, wanted: &[&[u8]]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(8 << 10);
     for (title, lines) in sections(snapshot, wanted) {
         if !out.is_empty() {
-            out.push_str("\r\n");
+            out.extend(b"\r\n");
         }
         let _always = write!(out, "# {title}\r\n");
         for line in lines {
-            let _always = write!(out, "{line}\r\n");
+            line.write(&mut out);
         }
     }
     out

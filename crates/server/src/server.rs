@@ -132,6 +132,7 @@ impl Server {
         );
         self.engine.observe.slot_stats.reset_all();
         self.engine.client_memory.reset_stats();
+        self.engine.scripts.cache.reset_stats();
         self.replication.primary.reset_counts();
         self.replication
             .follower

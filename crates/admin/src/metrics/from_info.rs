@@ -30,7 +30,9 @@ pub fn add(page: &mut MetricsPage, lines: &[InfoLine]) {
     for line in lines {
         match line {
             InfoLine::Single(row) => fields.push(row),
-            InfoLine::Group { prefix, label, rows } => add_group(page, prefix, label, rows),
+            InfoLine::Group { prefix, label, rows } => {
+                add_group(page, prefix, &label.escape_ascii().to_string(), rows);
+            }
         }
     }
     let field = |name: &str| text_of(fields.iter().copied(), name);

@@ -14,7 +14,7 @@ pub fn of_field(row: &InfoRow) -> Option<String> {
     }
     // Skip rates and times in days, because Prometheus can derive them from other metrics. Skip the `_main_thread`
     // fields, because here they would measure the thread that collects the metrics.
-    let is_useless = row.is_placeholder()
+    let is_useless = row.is_constant()
         || row.unit == Some(InfoUnit::Days)
         || field.starts_with("instantaneous_")
         || field.ends_with("_main_thread");
@@ -93,7 +93,6 @@ const UNCHANGED: &[&str] = &[
     "clients_in_timeout_table",
     "connected_clients",
     "connected_slaves",
-    "dump_payload_sanitizations",
     "io_threaded_reads_processed",
     "io_threaded_writes_processed",
     "io_threads_active",
@@ -177,7 +176,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("evicted_clients", "redis_evicted_clients_total"),
     ("evicted_keys", "redis_evicted_keys_total"),
     ("expired_keys", "redis_expired_keys_total"),
-    ("expired_stale_perc", "redis_expired_stale_percentage"),
     ("expired_subkeys", "redis_expired_subkeys_total"),
     (
         "expired_time_cap_reached_count",

@@ -144,6 +144,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         }
         let text = denial.into_text();
         w.count_error(text.as_bytes());
+        engine.stats.command(w.id, waiter.entry.id).reject();
         let mut refusal = Reply::new(Vec::new(), waiter.proto);
         refusal.error(&text);
         engine.blocking.finish(

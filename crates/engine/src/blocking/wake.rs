@@ -19,9 +19,11 @@ impl Blocking {
             need,
             proto,
             muted,
+            has_timeout,
         } = *blocked;
         let waiter = Arc::new(Waiter {
             need: Some(need),
+            has_timeout,
             acks: Some(Arc::clone(&engine.acks)),
             ..Waiter::new(client, entry, args.frame().to_owned(), proto, muted)
         });
@@ -35,7 +37,17 @@ impl Blocking {
     }
 }
 
-/// Cancels a wait (timeout, CLIENT UNBLOCK, disconnect). Returns `false` if it has already ended. The caller must hold
+/// Ends a wait that has reached its timeout. The caller sends the reply, and must hold no locks. Returns `false` if the
+/// wait has already ended.
+pub fn time_out(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
+    let was_waiting = cancel(engine, waiter);
+    if was_waiting {
+        engine.stats.note_unblocked(waiter.entry, None);
+    }
+    was_waiting
+}
+
+/// Cancels a wait without a reply, as for a client that has disconnected. Returns `false` if it has already ended. The caller must hold
 /// no locks.
 pub fn cancel(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
     unblock(engine, None, waiter, &[])
@@ -47,6 +59,11 @@ pub fn unblock(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Wa
     let wait_state = waiter.wait_state.lock();
     let is_open = *wait_state == WaitState::Open;
     if is_open {
+        if !reply.is_empty() {
+            engine
+                .stats
+                .note_unblocked(waiter.entry, reply.strip_prefix(b"-"));
+        }
         engine
             .blocking
             .finish(waiter, wait_state, &engine.keyspace, locked, reply);

@@ -28,6 +28,8 @@ pub struct Waiter {
     pub db: u32,
     /// The protocol for the reply.
     pub proto: Proto,
+    /// False if the command waits forever.
+    pub has_timeout: bool,
     /// The reply to send on timeout.
     pub on_timeout: TimeoutReply,
     /// True if replies are turned off (CLIENT REPLY).
@@ -72,6 +74,7 @@ impl Waiter {
             frame,
             db: 0,
             proto,
+            has_timeout: false,
             on_timeout: TimeoutReply::Null,
             muted,
             need: None,

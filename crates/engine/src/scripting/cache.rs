@@ -109,6 +109,8 @@ struct CachedScripts {
     /// The memory of the other scripts, in bytes.
     loaded_bytes: usize,
     charge: MemoryCharge,
+    /// Number of scripts evicted since the statistics were reset.
+    evicted: u64,
 }
 
 impl ScriptCache {
@@ -152,10 +154,23 @@ impl ScriptCache {
 
     /// Removes all scripts.
     pub fn flush(&self) {
-        let state = std::mem::take(&mut *self.state.lock());
+        let mut current = self.state.lock();
+        let state = std::mem::take(&mut *current);
+        current.evicted = state.evicted;
+        drop(current);
         for script in state.scripts.values() {
             script.alive.store(false, Ordering::Release);
         }
+    }
+
+    /// Returns the number of scripts evicted since the statistics were reset.
+    pub fn evicted(&self) -> u64 {
+        self.state.lock().evicted
+    }
+
+    /// Resets the statistics (CONFIG RESETSTAT).
+    pub fn reset_stats(&self) {
+        self.state.lock().evicted = 0;
     }
 
     /// Returns the number of scripts and the total size of their sources in bytes.
@@ -177,6 +192,7 @@ impl CachedScripts {
             let old = self.evictable.swap_remove(oldest);
             old.alive.store(false, Ordering::Release);
             self.scripts.remove(&old.sha);
+            self.evicted += 1;
             bytes -= old.memory();
         }
         self.charge.set(bytes as u64);
@@ -230,7 +246,7 @@ mod tests {
         assert_eq!(cache.size().0, MAX_EVAL_SCRIPTS + 1);
         cache.flush();
         assert!(!first.is_alive() && !loaded.is_alive());
-        assert_eq!(cache.size(), (0, 0));
+        assert_eq!((cache.size(), cache.evicted()), ((0, 0), 1));
     }
 
     #[test]

@@ -128,7 +128,6 @@ impl ScriptHost<'_, '_> {
                     no_touch: self.session.client.has_flag(flag::NO_TOUCH),
                     known: known.as_slice(),
                 };
-                self.w.counters.commands += 1;
                 execute::run_locked(self.w, &caller, entry, handler, args, self.locked);
             }
             Run::Server(handler) => {
@@ -139,7 +138,6 @@ impl ScriptHost<'_, '_> {
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
                 self.seen.has_output |= !entry.is(Flags::REPEATABLE);
-                self.w.counters.commands += 1;
                 let messages = self.pending_messages();
                 self.session
                     .run_server(entry, handler, args, self.w, Some(&mut *self.locked));
@@ -332,6 +330,14 @@ impl ScriptHost<'_, '_> {
         Ok(())
     }
 
+    #[cold]
+    fn reject(&mut self, frame: &Frame<'_>, text: &str) {
+        if let Ok(entry) = Registry::get().resolve(frame) {
+            self.w.engine.stats.command(self.w.id, entry.id).reject();
+        }
+        self.error(text);
+    }
+
     fn error(&mut self, text: &str) {
         self.w.reply.error(text);
         self.w.count_error(text.as_bytes());
@@ -344,7 +350,7 @@ impl Host for ScriptHost<'_, '_> {
         self.w.reply.set_proto(proto);
         match self.run(argv) {
             Ok(()) => {}
-            Err(Refusal::Error(text)) => self.error(&text),
+            Err(Refusal::Error(text)) => self.reject(&argv, &text),
             Err(Refusal::Stop) => return Called::Stop,
         }
         if self.w.reply.take_truncated() {

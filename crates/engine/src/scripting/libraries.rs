@@ -72,6 +72,11 @@ impl LibrarySet {
         (self.libraries.len(), self.functions.len())
     }
 
+    /// Returns the total size of the libraries' sources, in bytes.
+    pub fn source_bytes(&self) -> usize {
+        self.iter().map(|library| library.code.len()).sum()
+    }
+
     /// Returns the library with this name.
     pub fn library(&self, name: &[u8]) -> Option<&Arc<Library>> {
         self.libraries.get(name)

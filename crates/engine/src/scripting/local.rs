@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_resp::{Proto, Reply};
 use holdfast_scripting::{Compiled, Vm, VmOptions};
@@ -36,6 +37,36 @@ pub struct Local {
     /// Total source length of the compiled scripts, in bytes.
     compiled_bytes: usize,
     hasher: foldhash::fast::RandomState,
+    reported: ReportedMemory,
+}
+
+/// Returns the memory of all threads' Lua states in bytes, as of their last scripts.
+pub fn lua_memory() -> usize {
+    LUA_BYTES.load(Ordering::Relaxed)
+}
+
+static LUA_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// A thread updates [`LUA_BYTES`] only if its state has changed by this many bytes, because all threads share it.
+const REPORT_STEP_BYTES: usize = 16 << 10;
+
+/// One state's part of [`LUA_BYTES`].
+#[derive(Debug, Default)]
+struct ReportedMemory(usize);
+
+impl ReportedMemory {
+    fn update(&mut self, bytes: usize) {
+        if bytes.abs_diff(self.0) >= REPORT_STEP_BYTES {
+            let before = std::mem::replace(&mut self.0, bytes);
+            LUA_BYTES.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for ReportedMemory {
+    fn drop(&mut self) {
+        LUA_BYTES.fetch_sub(self.0, Ordering::Relaxed);
+    }
 }
 
 /// A script with its compiled code for this thread. Callers share it through an `Rc`, because all threads would contend
@@ -67,6 +98,7 @@ impl Local {
             by_sha: HashMap::default(),
             compiled_bytes: 0,
             hasher: foldhash::fast::RandomState::default(),
+            reported: ReportedMemory::default(),
         })
     }
 
@@ -82,6 +114,11 @@ impl Local {
         }
     }
 
+    /// Calls `read` with this thread's state, if the thread has one and is not running a script.
+    pub(super) fn peek<T>(read: impl FnOnce(&Self) -> Option<T>) -> Option<T> {
+        LOCAL.with_borrow(|local| read(local.as_deref()?))
+    }
+
     /// Puts back the state obtained from [`Local::take`].
     pub fn give_back(mut self: Box<Self>) {
         if self.reply.len() > MAX_KEPT_REPLY_BYTES {
@@ -89,6 +126,7 @@ impl Local {
         }
         self.reply.clear();
         self.vm.collect_large_garbage();
+        self.reported.update(self.vm.used_memory());
         LOCAL.with_borrow_mut(|l| *l = Some(self));
     }
 

@@ -251,16 +251,20 @@ fn answer(
 ) -> ServerResult {
     let error = match result {
         Ok(answer) => {
-            let begin = call.w.reply.len();
-            let counted = local.vm.is_counted(&answer);
             let most = call.session.engine.reply_limit(&call.session.client).min(limit);
-            local.vm.write(answer, &mut call.w.reply, most);
-            let reply = call.w.reply.tail(begin);
-            if let Some(text) = reply.strip_prefix(b"-")
-                && !counted
-            {
-                let text = text.to_vec();
-                call.w.count_error(&text);
+            let w = &mut *call.w;
+            let mut failed = false;
+            local
+                .vm
+                .write(answer, &mut w.reply, most, &mut |text, is_counted| {
+                    failed = true;
+                    if !is_counted {
+                        w.counters.errors += 1;
+                        w.engine.stats.note_error(w.id, text);
+                    }
+                });
+            if failed {
+                w.engine.stats.command(w.id, call.entry.id).fail();
             }
             return Ok(Flow::Continue);
         }
@@ -279,6 +283,7 @@ fn answer(
         text => {
             let text = text.map_or_else(std::string::FromUtf8Error::into_bytes, String::into_bytes);
             call.w.reply.error_bytes(&text);
+            call.w.engine.stats.command(call.w.id, call.entry.id).fail();
             if !error.counted {
                 call.w.count_error(&text);
             }

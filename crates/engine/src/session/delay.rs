@@ -66,9 +66,7 @@ impl Session {
 
     /// Keeps a command for [`Self::retry`], and queues it for `reason` unless it is in that queue already.
     #[cold]
-    pub(super) fn delay(&mut self, frame: &Frame<'_>, reason: WaitReason, w: &mut Worker) {
-        // Only the command's last attempt counts.
-        w.counters.commands = w.counters.commands.saturating_sub(1);
+    pub(super) fn delay(&mut self, frame: &Frame<'_>, reason: WaitReason) {
         self.client.set_flag(flag::WAITING, true);
         self.client.set_flag(flag::BLOCKED, reason == WaitReason::Pause);
         let delayed = self.delayed.get_or_insert_default();

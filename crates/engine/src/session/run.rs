@@ -92,7 +92,7 @@ impl Session {
         let flow = self.check_and_run(plan, w);
         self.note_seen(w);
         if let Some(Flow::Wait(wait)) = flow.as_deref() {
-            self.delay(plan.frame, wait.reason, w);
+            self.delay(plan.frame, wait.reason);
         } else {
             self.client.count_command();
             if asked || self.tracks || self.replies != Replies::On {
@@ -190,7 +190,7 @@ impl Session {
     fn check_and_run_imported(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
         let flow = self.check_and_run(plan, w);
         if let Some(Flow::Wait(wait)) = flow.as_deref() {
-            self.delay(plan.frame, wait.reason, w);
+            self.delay(plan.frame, wait.reason);
         }
         flow
     }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::blocking;
-use holdfast_engine::worker::{Source, Worker};
+use holdfast_engine::worker::Source;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerError, ServerResult};
@@ -102,10 +102,7 @@ fn write(reply: &mut Reply, outcome: Outcome) {
         Ok(Answer::Ok) => reply.ok(),
         Ok(Answer::Bulk(bytes)) => reply.bulk(&bytes),
         Ok(Answer::Int(number)) => reply.int(number),
-        Err(text) => {
-            Worker::with(|w, _| w.count_error(text.as_bytes()));
-            reply.error(&text);
-        }
+        Err(text) => reply.error(&text),
     }
 }
 

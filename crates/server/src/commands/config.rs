@@ -110,6 +110,7 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
     },
     cost: Cost::Global,
     run: Action::Server(|call, _| {
+        call.w.publish(); // earlier commands of this batch must not be counted after the reset
         call.server.reset_stats();
         call.ok()
     }),

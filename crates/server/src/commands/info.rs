@@ -44,6 +44,6 @@ fn info(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let wanted: Vec<&[u8]> = args.from(1).collect();
     let server = Arc::clone(call.server);
     let snapshot = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
-    call.w.reply.verbatim("txt", text(&snapshot, &wanted).as_bytes());
+    call.w.reply.verbatim("txt", &text(&snapshot, &wanted));
     Ok(Flow::Continue)
 }

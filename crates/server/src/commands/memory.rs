@@ -246,7 +246,11 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     int(reply, "cluster.links", 0);
     int(reply, "aof.buffer", 0);
     int(reply, "lua.caches", server.engine.scripts.cache.size().1 as u64);
-    int(reply, "functions.caches", 0);
+    int(
+        reply,
+        "functions.caches",
+        server.engine.scripts.libraries.get().source_bytes() as u64,
+    );
     let mut databases = 0;
     for (index, db) in s.databases.iter().enumerate().filter(|(_, db)| db.keys > 0) {
         reply.bulk(format!("db.{index}").as_bytes());

@@ -243,17 +243,12 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     call.reply_later(async move {
         let _key_move = OptionFuture::from(moves.map(KeyMoves::begin)).await;
         let result = transfer.run().await;
-        Worker::with(|w, _| {
-            let mut reply = Reply::new(Vec::new(), proto);
-            match result {
-                Ok(()) => reply.ok(),
-                Err(error) => {
-                    reply.error(&error.to_string());
-                    w.count_error(error.to_string().as_bytes());
-                }
-            }
-            reply.into_inner()
-        })
+        let mut reply = Reply::new(Vec::new(), proto);
+        match result {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(&error.to_string()),
+        }
+        reply.into_inner()
     })
 }
 

@@ -152,6 +152,7 @@ fn wait_for(
         need,
         proto: session.proto,
         muted: session.replies != Replies::On,
+        has_timeout: timeout_ms.is_some(),
     };
     let waiter = engine.blocking.block_on_acks(&engine, &session.client, &blocked);
     // Changing the role or `appendonly` wakes the clients that are blocked in WAIT or WAITAOF. This client would miss a

@@ -1,13 +1,20 @@
 //! The `# Clients` section of INFO.
 
-use super::row::InfoUnit::{Bytes, Number};
-use super::row::{InfoLines, gauge};
+use super::row::InfoUnit::{Bytes, Milliseconds, Number};
+use super::row::{InfoLines, gauge, text};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    let links = s
+        .server
+        .cluster
+        .get()
+        .map_or(0, |cluster| cluster.plane().links().len());
+    let (pause_reason, paused_actions, pause_left_ms) = s.server.engine.describe_pause();
     out.extend([
-        gauge("connected_clients", Number, s.connections.count).help("Open client connections."),
-        gauge("cluster_connections", Number, 0).help("Always 0: cluster bus connections are not counted."),
+        gauge("connected_clients", Number, s.connections.count)
+            .help("Open client connections, without replicas."),
+        gauge("cluster_connections", Number, links).help("Connections of the cluster bus."),
         gauge("maxclients", Number, s.server.engine.config.maxclients()).help("Limit on client connections."),
         gauge("client_recent_max_input_buffer", Bytes, s.connections.max_input)
             .help("Largest input buffer of a client."),
@@ -23,8 +30,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         .help("Clients with CLIENT TRACKING enabled."),
         gauge("pubsub_clients", Number, s.connections.pubsub).help("Clients with subscriptions."),
         gauge("watching_clients", Number, s.connections.watching).help("Clients that watch keys."),
-        gauge("clients_in_timeout_table", Number, 0)
-            .help("Always 0: each thread's runtime keeps the timeouts."),
+        gauge("clients_in_timeout_table", Number, s.connections.with_timeout)
+            .help("Blocked clients that have a timeout."),
         gauge("total_watched_keys", Number, s.interest.0).help("Keys that clients watch."),
         gauge("total_blocking_keys", Number, s.interest.1).help("Keys that blocked clients wait for."),
         gauge(
@@ -33,5 +40,9 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             s.server.engine.blocking.required_keys(&s.server.engine.clients),
         )
         .help("Keys whose deletion would unblock a client."),
+        text("paused_reason", pause_reason).help("Why commands are paused, or none."),
+        text("paused_actions", paused_actions).help("Commands that are paused: all, write or none."),
+        gauge("paused_timeout_milliseconds", Milliseconds, pause_left_ms)
+            .help("Time until CLIENT PAUSE ends."),
     ]);
 }

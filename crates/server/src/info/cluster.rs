@@ -85,7 +85,8 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
     out.extend([
         counter("cluster_stats_messages_sent", Number, raft.sent).help("Bus messages sent."),
         counter("cluster_stats_messages_received", Number, raft.received).help("Bus messages received."),
-        counter("total_cluster_links_buffer_limit_exceeded", Number, 0).help("Always 0: not measured."),
+        counter("total_cluster_links_buffer_limit_exceeded", Number, 0)
+            .help("Always 0: a full queue never closes a link."),
         text("cluster_raft_role", raft.role).help("Role of this node in the Raft group."),
         text("cluster_raft_leader", leader).help("ID of the Raft leader, if one is known."),
         gauge("cluster_raft_term", Number, raft.term).help("Current Raft term."),

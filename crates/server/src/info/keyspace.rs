@@ -16,10 +16,11 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             gauge("avg_ttl", Milliseconds, sum.checked_div(count).unwrap_or(0))
                 .help("Mean time to live of a sample of keys."),
         ];
-        // Omit Redis 7.4's `subexpiry` field when it is 0, so that the line matches Redis 7.2.
+        // The field has one name in Redis and another in Valkey. Omit it when it is 0, so that the line matches Redis 7.2.
         if db.subexpiry > 0 {
-            rows.push(gauge("subexpiry", Number, db.subexpiry).help("Hashes with fields that expire."));
+            let row = |name| gauge(name, Number, db.subexpiry).help("Hashes with fields that expire.");
+            rows.extend(["subexpiry", "keys_with_volatile_items"].map(row));
         }
-        out.group("db", index, rows);
+        out.group("db", index.to_string(), rows);
     }
 }

@@ -1,8 +1,9 @@
-//! `# Memory`. The threads' Lua states are included in `used_memory` and not reported separately.
+//! `# Memory`. Unlike in Redis, `used_memory` includes the Lua states.
 
 use std::sync::atomic::Ordering;
 
 use holdfast_config::Param;
+use holdfast_engine::scripting::local::lua_memory;
 use holdfast_storage::numeric::bytes_human;
 
 use super::row::InfoUnit::{Bytes, Number, Percent, Ratio};
@@ -10,6 +11,10 @@ use super::row::{InfoLines, InfoValue, counter, fixed2, gauge, text};
 use super::snapshot::{Snapshot, ratio};
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    let lua = lua_memory() as u64;
+    let (cached_scripts, script_bytes) = s.server.engine.scripts.cache.size();
+    let library_bytes = s.server.engine.scripts.libraries.get().source_bytes();
+    let source_bytes = (script_bytes + library_bytes) as u64;
     out.extend([
         gauge("used_memory", Bytes, s.used).help("Allocated memory."),
         text("used_memory_human", bytes_human(s.used)).help("used_memory in human-readable form."),
@@ -47,21 +52,11 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             bytes_human(holdfast_engine::memory::system_total()),
         )
         .help("total_system_memory in human-readable form."),
-        gauge("used_memory_lua", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
-        gauge("used_memory_vm_eval", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
-        text("used_memory_lua_human", bytes_human(0)).help("used_memory_lua in human-readable form."),
-        gauge(
-            "used_memory_scripts_eval",
-            Bytes,
-            s.server.engine.scripts.cache.size().1,
-        )
-        .help("Size of the cached EVAL scripts."),
-        gauge(
-            "number_of_cached_scripts",
-            Number,
-            s.server.engine.scripts.cache.size().0,
-        )
-        .help("Cached EVAL scripts."),
+        gauge("used_memory_lua", Bytes, lua).help("Memory of the Lua states of all threads."),
+        gauge("used_memory_vm_eval", Bytes, lua).help("Memory of the Lua states of all threads."),
+        text("used_memory_lua_human", bytes_human(lua)).help("used_memory_lua in human-readable form."),
+        gauge("used_memory_scripts_eval", Bytes, script_bytes).help("Size of the cached EVAL scripts."),
+        gauge("number_of_cached_scripts", Number, cached_scripts).help("Cached EVAL scripts."),
         gauge(
             "number_of_functions",
             Number,
@@ -74,22 +69,16 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             s.server.engine.scripts.libraries.get().counts().0,
         )
         .help("Loaded function libraries."),
-        gauge("used_memory_vm_functions", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
-        gauge("used_memory_vm_total", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
-        text("used_memory_vm_total_human", bytes_human(0))
+        gauge("used_memory_vm_functions", Bytes, 0)
+            .help("Always 0: functions have no Lua states of their own."),
+        gauge("used_memory_vm_total", Bytes, lua).help("Memory of the Lua states of all threads."),
+        text("used_memory_vm_total_human", bytes_human(lua))
             .help("used_memory_vm_total in human-readable form."),
-        gauge("used_memory_functions", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
-        gauge(
-            "used_memory_scripts",
-            Bytes,
-            s.server.engine.scripts.cache.size().1,
-        )
-        .help("Size of the cached scripts."),
-        text(
-            "used_memory_scripts_human",
-            bytes_human(s.server.engine.scripts.cache.size().1 as u64),
-        )
-        .help("used_memory_scripts in human-readable form."),
+        gauge("used_memory_functions", Bytes, library_bytes).help("Size of the function libraries."),
+        gauge("used_memory_scripts", Bytes, source_bytes)
+            .help("Size of the cached scripts and the function libraries."),
+        text("used_memory_scripts_human", bytes_human(source_bytes))
+            .help("used_memory_scripts in human-readable form."),
         gauge("maxmemory", Bytes, maxmemory(s)).help("Memory limit, or 0 for none."),
         text("maxmemory_human", bytes_human(maxmemory(s))).help("maxmemory in human-readable form."),
         text(
@@ -154,7 +143,6 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Replication log kept beyond the backlog for slow replicas."),
         gauge("mem_clients_normal", Bytes, s.connections.memory)
             .help("Buffers and queues of client connections."),
-        gauge("mem_cluster_links", Bytes, 0).help("Always 0: not measured."),
         gauge("mem_aof_buffer", Bytes, 0).help("Always 0: the AOF is written from the replication log."),
         text("mem_allocator", holdfast_engine::memory::ALLOCATOR).help("Memory allocator."),
         gauge(

@@ -79,6 +79,6 @@ fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
             gauge("lag", Seconds, replica.silent_ms(s.steady_ms) / 1000)
                 .help("Time since the replica's last acknowledgment."),
         ];
-        out.group("slave", number, rows);
+        out.group("slave", number.to_string(), rows);
     }
 }

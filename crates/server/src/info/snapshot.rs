@@ -31,12 +31,14 @@ pub struct Database {
 /// Totals over all connections.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Connections {
-    /// Number of connections.
+    /// Number of connections, without replicas.
     pub count: usize,
     /// Number of connections with subscriptions.
     pub pubsub: usize,
     /// Number of connections that are blocked or paused.
     pub blocked: usize,
+    /// Number of blocked connections that have a timeout.
+    pub with_timeout: usize,
     /// Number of connections watching keys.
     pub watching: usize,
     /// Total size of connection buffers and queues, in bytes.
@@ -201,7 +203,9 @@ impl Connections {
             let load = |n: &std::sync::atomic::AtomicUsize| n.load(Ordering::Relaxed);
             let input = load(&client.query_buffer);
             let output = load(&client.output) + client.mail_len();
-            sum.count += 1;
+            sum.count += usize::from(client.class() != ClientClass::Replica);
+            let waiter = client.has_flag(flag::BLOCKED).then(|| client.waiter()).flatten();
+            sum.with_timeout += usize::from(waiter.is_some_and(|waiter| waiter.has_timeout));
             sum.blocked += usize::from(client.has_flag(flag::BLOCKED));
             sum.pubsub += usize::from(client.class() == ClientClass::Pubsub);
             sum.watching += usize::from(load(&client.watched) > 0);

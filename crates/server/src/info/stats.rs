@@ -8,9 +8,7 @@ use holdfast_engine::registry::Registry;
 use holdfast_engine::throttle::Cause;
 use holdfast_replication::primary::SyncCounts;
 
-use super::row::InfoUnit::{
-    Bytes, KibibytesPerSecond, Microseconds, Milliseconds, Number, PerSecond, Percent,
-};
+use super::row::InfoUnit::{Bytes, KibibytesPerSecond, Microseconds, Milliseconds, Number, PerSecond};
 use super::row::{InfoLines, InfoValue, counter, fixed2, gauge};
 use super::snapshot::Snapshot;
 use crate::commands::migrate;
@@ -82,8 +80,6 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Hash fields expired (the name in Redis)."),
         counter("expired_fields", Number, s.totals.expired_fields)
             .help("Hash fields expired (the name in Valkey)."),
-        gauge("expired_stale_perc", Percent, fixed2(0.0))
-            .help("Always 0: active expiry does not sample, so it has no estimate."),
         counter(
             "expired_time_cap_reached_count",
             Number,
@@ -99,6 +95,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         counter("evicted_keys", Number, s.totals.evicted).help("Keys evicted because of maxmemory."),
         counter("evicted_clients", Number, s.server.engine.client_memory.evicted())
             .help("Clients evicted because of maxmemory-clients."),
+        counter("evicted_scripts", Number, s.server.engine.scripts.cache.evicted())
+            .help("EVAL scripts evicted from the cache."),
         counter(
             "total_eviction_exceeded_time",
             Milliseconds,
@@ -127,7 +125,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         counter("total_forks", Number, 0).help("Always 0: the server never forks."),
         gauge("migrate_cached_sockets", Number, migrate::open_connections())
             .help("Connections kept open for MIGRATE."),
-        gauge("slave_expires_tracked_keys", Number, 0).help("Always 0: not measured."),
+        gauge("slave_expires_tracked_keys", Number, 0)
+            .help("Always 0: a writable replica keeps no list of its own expiring keys."),
         counter(
             "active_defrag_hits",
             Number,
@@ -193,7 +192,6 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         )
         .help("Commands from the primary that this replica failed to apply."),
         counter("total_error_replies", Number, s.totals.errors).help("Error replies."),
-        counter("dump_payload_sanitizations", Number, 0).help("Always 0: not measured."),
         counter("total_reads_processed", Number, s.totals.reads).help("Reads from client sockets."),
         counter("total_writes_processed", Number, s.totals.writes).help("Writes to client sockets."),
         counter("io_threaded_reads_processed", Number, 0)

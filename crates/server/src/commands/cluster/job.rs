@@ -130,12 +130,13 @@ pub fn run(call: &mut Call<'_, '_>, handler: ClusterHandler, args: Args<'_>) -> 
         let mut reply = Reply::new(Vec::new(), proto);
         match result {
             Ok(bytes) => reply.raw(&bytes),
-            Err(error) => refuse(&mut reply, &error.to_string()),
+            Err(error) => reply.error(&error.to_string()),
         }
         reply.into_inner()
     })
 }
 
+/// Writes an error as one element of EXEC's reply.
 fn refuse(reply: &mut Reply, text: &str) {
     Worker::with(|w, _| w.count_error(text.as_bytes()));
     reply.error(text);

@@ -75,7 +75,7 @@ impl Connection {
                 }
                 if has_expired(timer, cx) {
                     let waiter = Arc::clone(waiter);
-                    if blocking::cancel(&self.session.engine, &waiter) {
+                    if blocking::time_out(&self.session.engine, &waiter) {
                         let reply = blocking::timeout_reply(&waiter);
                         self.out.buffer().extend_from_slice(&reply);
                         self.hold(false);
