@@ -180,8 +180,9 @@ impl InfoLine {
                 out.extend(prefix.bytes());
                 // Clients take `#` for the start of a comment, and `:` for the end of the name.
                 out.extend(label.iter().map(|b| if b"#:".contains(b) { b'_' } else { *b }));
+                out.push(b':');
                 for (index, row) in rows.iter().enumerate() {
-                    let separator = if index == 0 { ':' } else { ',' };
+                    let separator = if index == 0 { "" } else { "," };
                     let _always = write!(out, "{separator}{}={}", row.name, row.value);
                 }
             }
