@@ -193,8 +193,7 @@ pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) ->
 fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     let needs_memory = || match &session.multi {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
-        Some(_) => !entry.is(Flags::NOT_QUEUED),
-        None => entry.is(Flags::DENYOOM),
+        Some(_) | None => entry.is(Flags::DENYOOM),
     };
     if w.command.imports_slots && w.settings.policy == EvictionPolicy::NoEviction && needs_memory() {
         let limit = w.settings.maxmemory - w.settings.maxmemory / IMPORT_RESERVE_DIVISOR;
