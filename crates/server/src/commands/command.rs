@@ -97,10 +97,7 @@ const COMMAND_GETKEYS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: Action::Server(|call, args| {
-        catalogue().keys(&mut call.w.reply, &args.frame(), false);
-        Ok(Flow::Continue)
-    }),
+    run: Action::Server(|call, args| answer(call, |reply| catalogue().keys(reply, &args.frame(), false))),
 };
 
 const COMMAND_GETKEYSANDFLAGS: ServerCommand = ServerCommand {
@@ -116,10 +113,7 @@ const COMMAND_GETKEYSANDFLAGS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: Action::Server(|call, args| {
-        catalogue().keys(&mut call.w.reply, &args.frame(), true);
-        Ok(Flow::Continue)
-    }),
+    run: Action::Server(|call, args| answer(call, |reply| catalogue().keys(reply, &args.frame(), true))),
 };
 
 const COMMAND_HELP: ServerCommand = ServerCommand {
@@ -187,14 +181,26 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Action::Server(|call, args| {
-        catalogue().list(&mut call.w.reply, &args.frame());
-        Ok(Flow::Continue)
-    }),
+    run: Action::Server(|call, args| answer(call, |reply| catalogue().list(reply, &args.frame()))),
 };
 
 /// Returns the catalogue of all commands that this server offers.
 pub fn catalogue() -> &'static Catalogue<'static> {
     static CATALOGUE: OnceLock<Catalogue<'static>> = OnceLock::new();
     CATALOGUE.get_or_init(|| Catalogue::new(Registry::get().offered().map(|e| e.spec)))
+}
+
+/// Calls `write`. If it writes an error, returns that error, so that the statistics count it.
+fn answer(
+    call: &mut super::Call<'_, '_>,
+    write: impl FnOnce(&mut holdfast_resp::Reply),
+) -> super::ServerResult {
+    let begin = call.w.reply.len();
+    write(&mut call.w.reply);
+    match call.w.reply.tail(begin).strip_prefix(b"-") {
+        Some(line) => Err(super::ServerError::new(
+            String::from_utf8_lossy(line.strip_suffix(b"\r\n").unwrap_or(line)).into_owned(),
+        )),
+        None => Ok(Flow::Continue),
+    }
 }
