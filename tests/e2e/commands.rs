@@ -1,5 +1,6 @@
 //! Tests commands and connections on one server, and compares the replies with those of Redis and Valkey.
 
+mod admission;
 mod arrays;
 mod client_memory;
 mod client_suites;
