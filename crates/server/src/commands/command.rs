@@ -198,9 +198,9 @@ fn answer(
     let begin = call.w.reply.len();
     write(&mut call.w.reply);
     match call.w.reply.tail(begin).strip_prefix(b"-") {
-        Some(line) => Err(super::ServerError::new(
-            String::from_utf8_lossy(line.strip_suffix(b"\r\n").unwrap_or(line)).into_owned(),
-        )),
+        Some(line) => Err(super::ServerError::new(String::from_utf8_lossy(
+            line.strip_suffix(b"\r\n").unwrap_or(line),
+        ))),
         None => Ok(Flow::Continue),
     }
 }
