@@ -6,6 +6,7 @@
 //! differences. [`minimise`] shortens a stream that causes any other difference.
 
 pub mod chance;
+mod counters;
 pub mod driver;
 mod events;
 pub mod explained;
@@ -17,6 +18,7 @@ pub mod pool;
 pub mod recording;
 pub mod replies;
 mod side;
+pub mod situation;
 mod state;
 pub mod stream;
 
@@ -30,6 +32,7 @@ use crate::words::join_short;
 use driver::{Difference, Driver, Tally};
 use families::Family;
 use oracle::Oracle;
+use situation::Situation;
 use stream::{Stream, Unit};
 
 /// The configuration of one run.
@@ -43,6 +46,8 @@ pub struct Config {
     pub families: Vec<Family>,
     /// Number of commands between comparisons of the two servers' data. The data is also compared at the end.
     pub state_every: u64,
+    /// INFO's counters are compared only during this many commands, because that takes most of the time.
+    pub counted_commands: u64,
     /// Time limit for shortening a command sequence that causes a difference.
     pub minimise: Duration,
     /// If true, the run does not stop at the first difference. It groups the differences by kind, and does not shorten
@@ -52,6 +57,8 @@ pub struct Config {
     pub threads: usize,
     /// The server to compare with.
     pub against: Oracle,
+    /// The state of the servers.
+    pub situation: Situation,
     /// Also compare keyspace events.
     pub events: bool,
     /// A directive for a self-test of the comparison. The self-test runs two reference servers and gives the directive
@@ -66,11 +73,13 @@ impl Config {
             seed,
             commands,
             families: Vec::new(),
-            state_every: 5000,
+            state_every: 1000,
+            counted_commands: if against == Oracle::Redis7 { 0 } else { 3000 },
             minimise: Duration::from_secs(60),
             keep_going: false,
             threads: 2,
             against,
+            situation: Situation::Primary,
             events: against != Oracle::Redis7,
             planted: None,
         }
@@ -90,6 +99,8 @@ pub struct Report {
     pub commands: u64,
     /// A formatted table of the intentional differences and how often each occurred.
     pub explained: String,
+    /// The intentional differences that did not occur.
+    pub unused: Vec<explained::Reason>,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
     /// Maps each kind of difference to its description and its count. The description includes the commands that cause
@@ -106,10 +117,16 @@ pub struct Report {
 pub fn run(config: &Config) -> Result<Report> {
     // Raise `hz` so that blocking commands time out promptly. Redis checks their timeouts only `hz` times per second.
     let options = Options::new().threads(config.threads).directive("hz", "500");
-    let oracle = Server::start(config.against.role(), &options)?;
+    // Redis 7.0 has no listpack sets.
+    let options = match config.against {
+        Oracle::Redis7 => options.encodings_of_redis(),
+        Oracle::Redis8 | Oracle::Valkey9 => options,
+    };
+    let situation = config.situation;
+    let oracle = situation.start(config.against.role(), options.clone())?;
     let subject = match &config.planted {
-        None => Server::start(Role::Subject, &options)?,
-        Some((name, value)) => Server::start(config.against.role(), &options.directive(name, value))?,
+        None => situation.start(Role::Subject, options)?,
+        Some((name, value)) => situation.start(config.against.role(), options.directive(name, value))?,
     };
     let servers = Servers { subject, oracle };
     let mut stream = Stream::new(config.seed, &config.families, config.against);
@@ -127,6 +144,7 @@ pub fn run(config: &Config) -> Result<Report> {
     Ok(Report {
         commands,
         explained: tally.usage.to_text(config.against),
+        unused: tally.usage.unused(config.against),
         coverage: tally.coverage,
         differences: tally.differences,
     })
@@ -142,14 +160,8 @@ fn run_until_difference(
 ) -> Result<(Option<Difference>, u64)> {
     let mut driver = Driver::new(config, servers)?;
     std::mem::swap(&mut driver.tally, tally);
-    let mut next_state = config.state_every;
     let mut found = None;
     while before + driver.commands < config.commands && found.is_none() {
-        if driver.commands >= next_state {
-            next_state += config.state_every;
-            found = driver.compare_state()?.err();
-            continue;
-        }
         let Some(unit) = stream.next() else { break };
         found = driver.take(&unit)?.err();
         // Keep the commands sent so far only if they may be needed to minimise a failure.

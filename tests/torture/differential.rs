@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_tests::differential::families::Family;
 use holdfast_tests::differential::oracle::Oracle;
+use holdfast_tests::differential::situation::Situation;
 use holdfast_tests::differential::{Config, recording, run};
 
 /// Sends a random stream of commands to the server under test and to an oracle, and compares every reply.
@@ -15,6 +16,9 @@ pub struct Arguments {
     /// The server to compare with.
     #[arg(long, value_enum, default_value = "redis7")]
     against: Oracle,
+    /// The state of the servers. Keyspace events are compared only on a plain primary.
+    #[arg(long, value_enum, default_value = "primary")]
+    situation: Situation,
     /// The stream's seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -25,7 +29,7 @@ pub struct Arguments {
     #[arg(long, value_delimiter = ',')]
     families: Vec<Family>,
     /// Compare the state (digest, encodings, times to live) after this many commands.
-    #[arg(long, default_value_t = 5000)]
+    #[arg(long, default_value_t = 1000)]
     state_every: u64,
     /// Seconds to spend minimising the command sequence that causes a difference. 0 disables this.
     #[arg(long, default_value_t = 30)]
@@ -56,11 +60,20 @@ pub fn main(arguments: Arguments) -> anyhow::Result<()> {
         commands: arguments.commands,
         families: arguments.families,
         state_every: arguments.state_every,
+        // Redis 7.0 counts blocking commands and scripts differently.
+        counted_commands: if arguments.against == Oracle::Redis7 {
+            0
+        } else {
+            u64::MAX
+        },
         minimise: Duration::from_secs(arguments.minimise),
         keep_going: arguments.keep_going,
         threads: arguments.threads,
         against: arguments.against,
-        events: !arguments.no_events && arguments.against != Oracle::Redis7,
+        situation: arguments.situation,
+        events: arguments.situation == Situation::Primary
+            && !arguments.no_events
+            && arguments.against != Oracle::Redis7,
         planted: None,
     };
     if arguments.record {

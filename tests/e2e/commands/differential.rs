@@ -5,6 +5,7 @@
 
 use anyhow::Result;
 use holdfast_tests::differential::oracle::Oracle;
+use holdfast_tests::differential::situation::Situation;
 use holdfast_tests::differential::{Config, recording, run};
 
 const COMMANDS: u64 = 20_000;
@@ -55,6 +56,64 @@ fn matches_redis_8_needs_oracles() -> Result<()> {
 #[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn matches_valkey_9_needs_oracles() -> Result<()> {
     differential(Oracle::Valkey9, 4)
+}
+
+#[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
+fn matches_redis_8_in_each_situation_needs_oracles() -> Result<()> {
+    use Situation::{Cluster, OutOfMemory, Paused, Replica, StaleReplica, TooFewReplicas};
+    for situation in [
+        Replica,
+        StaleReplica,
+        Paused,
+        OutOfMemory,
+        TooFewReplicas,
+        Cluster,
+    ] {
+        let config = Config {
+            situation,
+            events: false,
+            ..Config::new(Oracle::Redis8, 6, 2000)
+        };
+        let report = run(&config)?;
+        assert!(
+            report.differences.is_empty(),
+            "{situation:?}: {:#?}",
+            report.differences
+        );
+    }
+    Ok(())
+}
+
+/// An exception that is common to all oracles counts as used if one of them needs it.
+#[test]
+#[ignore = "slow"]
+fn manual_every_exception_is_used() -> Result<()> {
+    let mut reports = Vec::new();
+    for against in [Oracle::Redis7, Oracle::Redis8, Oracle::Valkey9] {
+        reports.push(run(&Config {
+            keep_going: true,
+            ..Config::new(against, 7, 1_000_000)
+        })?);
+    }
+    let situation = Situation::Cluster;
+    reports.push(run(&Config {
+        situation,
+        events: false,
+        ..Config::new(Oracle::Redis8, 6, 2000)
+    })?);
+    let is_used = |reason: &str| {
+        reports
+            .iter()
+            .any(|report| report.explained.contains(reason) && !report.unused.contains(&reason))
+    };
+    let unused: Vec<_> = reports
+        .iter()
+        .flat_map(|report| &report.unused)
+        .filter(|reason| !is_used(reason))
+        .collect();
+    assert!(unused.is_empty(), "remove these exceptions: {unused:#?}");
+    Ok(())
 }
 
 #[test]

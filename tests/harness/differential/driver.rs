@@ -10,14 +10,17 @@ use super::families::USERS;
 use super::judge::Judge;
 use super::pool::{Args, cmd};
 use super::side::{Scanned, Side, scan_all};
+use super::situation::Situation;
 use super::state;
 use super::stream::{Unit, has_random_reply};
-use super::{Config, Servers, events};
+use super::{Config, Servers, counters, events};
 use crate::reply::Reply;
 use crate::words::join_short;
 
 pub(super) const BATCH_COMMANDS: usize = 64;
 const BATCH_BYTES: usize = 48 * 1024;
+/// The counters are compared after at most this many commands.
+const PROGRAM_COMMANDS: usize = 100;
 const HISTORY: usize = 4000;
 const HISTORY_SHOWN: usize = 12;
 
@@ -80,6 +83,13 @@ pub struct Driver<'a> {
     history: VecDeque<(usize, Args)>,
     batch: Vec<(usize, Args)>,
     batch_bytes: usize,
+    /// The commands since the counters were reset.
+    program: Vec<Args>,
+    /// False if the servers ran different commands in this program, or replied differently.
+    has_equal_programs: bool,
+    /// The value of `commands` at the last comparison of the data.
+    round_start: u64,
+    is_in_situation: bool,
     /// Comparison statistics so far.
     pub tally: Tally,
     /// Commands compared so far.
@@ -101,10 +111,15 @@ impl<'a> Driver<'a> {
             history: VecDeque::new(),
             batch: Vec::new(),
             batch_bytes: 0,
+            program: Vec::new(),
+            has_equal_programs: true,
+            round_start: 0,
+            is_in_situation: false,
             tally: Tally::default(),
             commands: 0,
         };
         for side in [&mut driver.subject, &mut driver.oracle] {
+            config.situation.switch(side, false)?;
             let reply = side.control.command("FLUSHALL")?;
             anyhow::ensure!(!reply.is_error(), "FLUSHALL: {reply:?}");
             let mut remove = cmd("ACL").arg("DELUSER");
@@ -115,6 +130,7 @@ impl<'a> Driver<'a> {
             if config.events {
                 events::subscribe(&mut side.subscriber, config.against)?;
             }
+            counters::reset(side)?;
         }
         Ok(driver)
     }
@@ -129,7 +145,25 @@ impl<'a> Driver<'a> {
             self.tally.usage.add(reason);
             return Ok(Ok(()));
         }
+        // The servers get different commands for a scan or a random reply.
+        let is_regular =
+            matches!(unit, Unit::Commands(all) if !all.iter().any(|(_, args)| has_random_reply(args)));
+        if let Err(difference) = self.advance_round(is_regular)? {
+            return Ok(Err(difference));
+        }
+        // On a replica and during a pause, Holdfast's PFCOUNT neither waits nor caches its result in the value.
+        let uses_pfcount = matches!(unit, Unit::Commands(all) if all.iter().any(|(_, args)| args[0].eq_ignore_ascii_case(b"PFCOUNT")));
+        let must_not_write = matches!(self.config.situation, Situation::Replica | Situation::Paused);
+        if self.is_in_situation && (!is_regular || (uses_pfcount && must_not_write)) {
+            return Ok(Ok(()));
+        }
+        self.has_equal_programs &= is_regular;
         match unit {
+            Unit::Commands(commands)
+                if self.is_in_situation && self.config.situation == Situation::Paused =>
+            {
+                self.run_paused(commands)
+            }
             Unit::Commands(commands) => {
                 for (connection, args) in commands {
                     let turn = self.batch.last().is_some_and(|(last, _)| last != connection);
@@ -156,6 +190,88 @@ impl<'a> Driver<'a> {
                 self.scan(*connection, before, after)
             }
         }
+    }
+
+    /// Does what is due between two units: compares the data, enters the situation, or compares the counters.
+    fn advance_round(&mut self, is_next_regular: bool) -> Result<Result<(), Difference>> {
+        let done = self.commands - self.round_start;
+        if done >= self.config.state_every {
+            return self.compare_state();
+        }
+        let must_enter = self.config.situation != Situation::Primary
+            && !self.is_in_situation
+            && done >= self.config.state_every / 2;
+        if must_enter || is_next_regular != self.has_equal_programs || self.program.len() >= PROGRAM_COMMANDS
+        {
+            return self.end_program(self.is_in_situation || must_enter);
+        }
+        Ok(Ok(()))
+    }
+
+    /// Compares and resets the counters. The next program runs in the situation if `is_in_situation`.
+    fn end_program(&mut self, is_in_situation: bool) -> Result<Result<(), Difference>> {
+        if let Err(difference) = self.flush()? {
+            return Ok(Err(difference));
+        }
+        let program = std::mem::take(&mut self.program);
+        let is_counted = self.commands < self.config.counted_commands;
+        if std::mem::replace(&mut self.has_equal_programs, true)
+            && is_counted
+            && let Some(difference) = counters::compare(&program, &mut self.subject, &mut self.oracle)?
+        {
+            return Ok(Err(difference));
+        }
+        for side in [&mut self.subject, &mut self.oracle] {
+            if is_in_situation != self.is_in_situation {
+                self.config.situation.switch(side, is_in_situation)?;
+            }
+            if is_counted {
+                counters::reset(side)?;
+            }
+        }
+        self.is_in_situation = is_in_situation;
+        Ok(Ok(()))
+    }
+
+    /// Runs commands one at a time under a write pause, and also compares which of them wait.
+    fn run_paused(&mut self, commands: &[(usize, Args)]) -> Result<Result<(), Difference>> {
+        for (connection, args) in commands {
+            let (subject_waited, subject) = self.subject.call_paused(*connection, args)?;
+            let (oracle_waited, oracle) = self.oracle.call_paused(*connection, args)?;
+            self.remember(*connection, args);
+            self.commands += 1;
+            let mut outcome = self.judge(*connection, args, &subject, &oracle);
+            if subject_waited != oracle_waited {
+                outcome = Err(format!(
+                    "waited for the pause: {subject_waited} / {oracle_waited}"
+                ));
+            }
+            if let Err(detail) = outcome {
+                return Ok(Err(self.difference(
+                    *connection,
+                    args,
+                    &subject,
+                    &[oracle],
+                    &detail,
+                )));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn judge(
+        &mut self,
+        connection: usize,
+        args: &Args,
+        subject: &Reply,
+        oracle: &Reply,
+    ) -> Result<(), String> {
+        let explained = self.tally.usage.total();
+        let outcome = self
+            .judge
+            .compare(connection, args, subject, oracle, &mut self.tally.usage);
+        self.has_equal_programs &= outcome.is_ok() && self.tally.usage.total() == explained;
+        outcome
     }
 
     fn end_unit(&mut self, connection: usize) {
@@ -228,9 +344,7 @@ impl<'a> Driver<'a> {
             self.tally.count(args, subject);
             let outcome = match check {
                 Some(check) => check.judge(self.config.against, subject, &answers),
-                None => self
-                    .judge
-                    .compare(connection, args, subject, &answers[0], &mut self.tally.usage),
+                None => self.judge(connection, args, subject, &answers[0]),
             };
             if let Err(detail) = outcome {
                 let difference = self.difference(connection, args, subject, &answers, &detail);
@@ -248,15 +362,18 @@ impl<'a> Driver<'a> {
     /// # Errors
     /// Fails if a connection breaks. As in [`Driver::take`], a difference is reported in the inner result.
     pub fn compare_state(&mut self) -> Result<Result<(), Difference>> {
-        if let Err(difference) = self.flush()? {
+        if let Err(difference) = self.end_program(false)? {
             return Ok(Err(difference));
         }
         let found = state::compare(
             self.config.against,
+            &std::mem::take(&mut self.judge.history),
             &mut self.subject,
             &mut self.oracle,
             &mut self.tally.usage,
         )?;
+        self.round_start = self.commands;
+        self.has_equal_programs = false;
         Ok(match found {
             None => Ok(()),
             Some(found) => {
@@ -331,6 +448,8 @@ impl<'a> Driver<'a> {
     }
 
     fn remember(&mut self, connection: usize, args: &Args) {
+        self.program.push(args.clone());
+        self.judge.history.push(args.clone());
         if self.config.events {
             self.unit.push(args.clone());
         }

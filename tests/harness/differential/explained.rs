@@ -1,7 +1,7 @@
 //! The intentional differences between Holdfast and each reference server, also listed in
 //! docs/reference/compatibility.md.
 //!
-//! A run prints how often each entry matched. An entry that never matches should be removed.
+//! A run prints how often each entry matched. `manual_every_exception_is_used` fails for an entry that never matches.
 
 mod common;
 mod redis7;
@@ -23,6 +23,13 @@ const HEXPIRES: &[&str] = &["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"];
 enum Entry {
     /// The replies differ, but the data stays equal.
     Replies(Reason, fn(&Case<'_>) -> bool),
+    /// OBJECT ENCODING gives one of these pairs, Holdfast's first. The predicate must accept a command that has used the
+    /// value since the data was last compared.
+    Encodings(
+        Reason,
+        &'static [(&'static str, &'static str)],
+        fn(&Call<'_>) -> bool,
+    ),
     /// The two servers may publish different keyspace events. The second field lists the names of the affected events.
     Events(Reason, &'static [&'static str], fn(&Call<'_>) -> bool),
     /// The command is not sent, because it would leave the two servers with different data.
@@ -57,7 +64,37 @@ pub fn for_replies(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &
     };
     entries(against).find_map(|entry| match entry {
         Entry::Replies(reason, applies) => applies(&case).then_some(*reason),
-        Entry::Events(..) | Entry::Skip(..) => None,
+        Entry::Encodings(..) | Entry::Events(..) | Entry::Skip(..) => None,
+    })
+}
+
+/// Returns the known reason, if any, why the servers reply differently to OBJECT ENCODING after the commands in `history`.
+pub fn for_encodings(
+    against: Oracle,
+    args: &[Vec<u8>],
+    subject: &Reply,
+    oracle: &Reply,
+    history: &[Vec<Vec<u8>>],
+) -> Option<Reason> {
+    let key = args.get(2).filter(|_| Call(args).is(&["OBJECT"]))?;
+    let pair = subject.text().zip(oracle.text())?;
+    entries(against).find_map(|entry| match entry {
+        Entry::Encodings(reason, pairs, is_cause) => {
+            (pairs.contains(&pair) && has_cause(key, history, *is_cause)).then_some(*reason)
+        }
+        Entry::Replies(..) | Entry::Events(..) | Entry::Skip(..) => None,
+    })
+}
+
+/// Returns `true` if `is_cause` accepts a command on `key`, or on a key from which its value may have been copied.
+fn has_cause(key: &Vec<u8>, history: &[Vec<Vec<u8>>], is_cause: fn(&Call<'_>) -> bool) -> bool {
+    let mut names = vec![key];
+    history.iter().rev().any(|args| {
+        let is_related = args.iter().any(|arg| names.contains(&arg));
+        if is_related && Call(args).is(&["RENAME", "RENAMENX", "COPY", "EVAL"]) {
+            names.extend(&args[1..]);
+        }
+        is_related && is_cause(&Call(args))
     })
 }
 
@@ -68,7 +105,7 @@ pub fn for_event(against: Oracle, args: &[Vec<u8>], name: &str) -> Option<Reason
         Entry::Events(reason, names, applies) => {
             (names.contains(&name) && applies(&Call(args))).then_some(*reason)
         }
-        Entry::Replies(..) | Entry::Skip(..) => None,
+        Entry::Replies(..) | Entry::Encodings(..) | Entry::Skip(..) => None,
     })
 }
 
@@ -76,7 +113,7 @@ pub fn for_event(against: Oracle, args: &[Vec<u8>], name: &str) -> Option<Reason
 pub fn for_skipping(against: Oracle, args: &[Vec<u8>]) -> Option<Reason> {
     entries(against).find_map(|entry| match entry {
         Entry::Skip(reason, applies) => applies(&Call(args)).then_some(*reason),
-        Entry::Replies(..) | Entry::Events(..) => None,
+        Entry::Replies(..) | Entry::Encodings(..) | Entry::Events(..) => None,
     })
 }
 
@@ -147,13 +184,6 @@ impl Case<'_> {
     fn both_fail(&self) -> bool {
         self.subject.is_error() && self.oracle.is_error()
     }
-
-    /// Returns `true` if OBJECT ENCODING returned `subject` on Holdfast and `oracle` on the reference server.
-    fn has_encodings(&self, subject: &str, oracle: &str) -> bool {
-        self.call.is(&["OBJECT"])
-            && self.subject.text() == Some(subject)
-            && self.oracle.text() == Some(oracle)
-    }
 }
 
 /// Returns `true` if the replies are equal, using `same` to compare numbers.
@@ -220,11 +250,30 @@ impl Usage {
         *self.counts.entry(reason).or_default() += 1;
     }
 
+    /// Returns how many intentional differences have occurred.
+    pub fn total(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
+    /// Returns the intentional differences from the server `against` that never occurred.
+    pub fn unused(&self, against: Oracle) -> Vec<Reason> {
+        let reasons = entries(against).map(|entry| {
+            let (Entry::Replies(reason, _)
+            | Entry::Encodings(reason, ..)
+            | Entry::Events(reason, ..)
+            | Entry::Skip(reason, _)) = entry;
+            *reason
+        });
+        reasons
+            .filter(|reason| !self.counts.contains_key(reason))
+            .collect()
+    }
+
     /// Lists each intentional difference from the server `against`, with the number of times it occurred.
     pub fn to_text(&self, against: Oracle) -> String {
         let line = |entry: &Entry| {
             let (effect, reason) = match entry {
-                Entry::Replies(reason, _) => ("replies", reason),
+                Entry::Replies(reason, _) | Entry::Encodings(reason, ..) => ("replies", reason),
                 Entry::Events(reason, ..) => ("events", reason),
                 Entry::Skip(reason, _) => ("skipped", reason),
             };

@@ -1,6 +1,6 @@
 //! Compares replies in sequence, and tracks transactions so that the elements of EXEC can be compared one by one.
 
-use super::explained::Usage;
+use super::explained::{Usage, for_encodings};
 use super::oracle::Oracle;
 use super::pool::Args;
 use super::replies::{Same, compare};
@@ -12,6 +12,8 @@ pub(super) struct Judge {
     against: Oracle,
     /// The commands of each connection's open transaction.
     queued: [Vec<Args>; CONNECTIONS],
+    /// The commands since the data was last compared. The caller adds them.
+    pub(super) history: Vec<Args>,
 }
 
 impl Judge {
@@ -19,6 +21,7 @@ impl Judge {
         Judge {
             against,
             queued: Default::default(),
+            history: Vec::new(),
         }
     }
 
@@ -64,7 +67,9 @@ impl Judge {
     }
 
     fn judge(&self, args: &[Vec<u8>], subject: &Reply, oracle: &Reply, usage: &mut Usage) -> Result<(), ()> {
-        match compare(self.against, args, subject, oracle) {
+        let encodings =
+            || for_encodings(self.against, args, subject, oracle, &self.history).map(Same::Explained);
+        match compare(self.against, args, subject, oracle).or_else(encodings) {
             None => Err(()),
             Some(Same::Yes) => Ok(()),
             Some(Same::Explained(reason)) => {

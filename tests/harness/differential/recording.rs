@@ -75,6 +75,7 @@ pub fn replay(against: Oracle) -> Result<()> {
         let connection: usize = std::str::from_utf8(connection)?.parse()?;
         let (recorded, _) = Reply::decode(wire).map_err(|error| anyhow!("line {number}: {error:?}"))?;
         let reply = side.clients[connection].call(args)?;
+        judge.history.push(args.to_vec());
         if let Err(detail) = judge.compare(
             connection,
             &args.to_vec(),

@@ -283,9 +283,9 @@ mod tests {
         assert_eq!(outcome("ttl k", b":99\r\n", b":100\r\n"), Some(Same::Yes));
         assert_eq!(outcome("ttl k", b":-1\r\n", b":0\r\n"), None);
         assert_eq!(outcome("MEMORY USAGE k", b":-1\r\n", b"$-1\r\n"), None);
-        assert!(matches!(
+        assert_eq!(
             outcome("OBJECT ENCODING k", b"$8\r\nlistpack\r\n", b"$9\r\nhashtable\r\n"),
-            Some(Same::Explained(_))
-        ));
+            None
+        );
     }
 }

@@ -1,16 +1,20 @@
 //! The connections to one of the two servers being compared.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use super::driver::BATCH_COMMANDS;
 use super::oracle::Oracle;
 use super::pool::Args;
+use super::situation::Situation;
 use super::stream::CONNECTIONS;
+use crate::ask::number;
 use crate::client::Client;
 use crate::reply::{Reply, encode_command};
 use crate::server::Server;
+use crate::wait::wait_for;
 use crate::words::join_short;
 
 const SCAN_PAGES: usize = 20_000;
@@ -49,6 +53,32 @@ impl<'a> Side<'a> {
 
     pub(super) fn receive(&mut self, connection: usize) -> Result<Reply> {
         self.clients[connection].receive().with_context(|| self.log())
+    }
+
+    /// Runs a command during a write pause. If the command waits, lifts the pause until its reply has arrived. Returns
+    /// whether it waited, and the reply.
+    pub(super) fn call_paused(&mut self, connection: usize, args: &Args) -> Result<(bool, Reply)> {
+        self.clients[connection].send(args)?;
+        let reply = wait_for("a reply or a paused client", || {
+            // A command that waits for a key has a timeout. A paused one has none.
+            let info = self.control.text(&["INFO", "clients"])?;
+            if info.contains("\nblocked_clients:1")
+                && info.contains("clients_in_timeout_table:0")
+                && number(&mut self.control, "clients", "blocked_clients")? == 1
+            {
+                return Ok(Some(None));
+            }
+            Ok(self.clients[connection]
+                .receive_within(Duration::from_millis(1))?
+                .map(Some))
+        })?;
+        if let Some(reply) = reply {
+            return Ok((false, reply));
+        }
+        Situation::Paused.switch(self, false)?;
+        let reply = self.receive(connection)?;
+        Situation::Paused.switch(self, true)?;
+        Ok((true, reply))
     }
 
     /// Builds the error message for a missing reply to `args`. Servers buffer their replies, so any command in `batch`

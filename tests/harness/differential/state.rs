@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result};
 
-use super::explained::Usage;
+use super::explained::{Usage, for_encodings};
 use super::families::DATABASES;
 use super::oracle::Oracle;
 use super::pool::{Args, cmd};
-use super::replies::{self, Same, compare_ttls};
+use super::replies::{self, compare_ttls};
 use super::side::{Side, ask, ask_all};
 use crate::reply::Reply;
 use crate::words::quote;
@@ -23,6 +23,7 @@ const QUERIES_PER_KEY: usize = 3;
 
 pub(super) fn compare(
     against: Oracle,
+    history: &[Args],
     subject: &mut Side<'_>,
     oracle: &mut Side<'_>,
     usage: &mut Usage,
@@ -57,7 +58,7 @@ pub(super) fn compare(
                 keys: odd,
             }));
         }
-        if let Some(found) = compare_keys(against, database, &keys.0, subject, oracle, usage)? {
+        if let Some(found) = compare_keys(against, history, database, &keys.0, subject, oracle, usage)? {
             return Ok(Some(found));
         }
         if digests_differ {
@@ -68,6 +69,7 @@ pub(super) fn compare(
                 }
             }
         }
+        delete_keys_with_different_encodings(&keys.0, subject, oracle)?;
     }
     if digests_differ && !is_explained {
         let text = format!(
@@ -81,6 +83,26 @@ pub(super) fn compare(
         }));
     }
     Ok(None)
+}
+
+/// Makes the servers equal again, so that every later difference needs a cause in the later commands.
+fn delete_keys_with_different_encodings(
+    keys: &[Vec<u8>],
+    subject: &mut Side<'_>,
+    oracle: &mut Side<'_>,
+) -> Result<()> {
+    let questions: Vec<Args> = keys
+        .iter()
+        .map(|key| cmd("OBJECT").arg("ENCODING").arg(key.clone()).0)
+        .collect();
+    let (left, right) = (ask_all(subject, &questions)?, ask_all(oracle, &questions)?);
+    let differing = keys
+        .iter()
+        .zip(left.iter().zip(&right))
+        .filter(|(_, (left, right))| left != right);
+    let deletions: Vec<Args> = differing.map(|(key, _)| cmd("DEL").arg(key.clone()).0).collect();
+    ask_all(subject, &deletions)?;
+    ask_all(oracle, &deletions).map(drop)
 }
 
 fn keys(side: &mut Side<'_>) -> Result<Vec<Vec<u8>>> {
@@ -97,6 +119,7 @@ fn keys(side: &mut Side<'_>) -> Result<Vec<Vec<u8>>> {
 
 fn compare_keys(
     against: Oracle,
+    history: &[Args],
     database: u64,
     keys: &[Vec<u8>],
     subject: &mut Side<'_>,
@@ -121,14 +144,15 @@ fn compare_keys(
         .zip(right.chunks(QUERIES_PER_KEY))
     {
         let question = cmd("OBJECT").arg("ENCODING").arg(key.clone());
-        let encodings = replies::compare(against, &question.0, &left[1], &right[1]);
-        if let Some(Same::Explained(reason)) = encodings {
+        let reason = for_encodings(against, &question.0, &left[1], &right[1], history);
+        if let Some(reason) = reason {
             usage.add(reason);
         }
-        if left[0] != right[0] || encodings.is_none() || !compare_ttls(&left[2], &right[2]) {
+        let encodings_differ = left[1] != right[1] && reason.is_none();
+        if left[0] != right[0] || encodings_differ || !compare_ttls(&left[2], &right[2]) {
             let kind = if left[0] != right[0] {
                 "type"
-            } else if encodings.is_none() {
+            } else if encodings_differ {
                 "encoding"
             } else {
                 "ttl"

@@ -1,14 +1,19 @@
 //! Intentional differences between Holdfast and all reference servers.
 
-use super::Entry::{self, Events, Replies, Skip};
+use super::Entry::{self, Encodings, Events, Replies, Skip};
 use super::{Case, message};
 use crate::differential::replies::sorted;
 use crate::reply::Reply;
 
 pub(super) const ENTRIES: &[Entry] = &[
-    Replies(
+    Encodings(
         "SPOP with a count may rebuild the set; the oracle gets SREM instead, which never does",
-        |c| c.has_encodings("intset", "hashtable") || c.has_encodings("intset", "listpack"),
+        &[
+            ("intset", "hashtable"),
+            ("intset", "listpack"),
+            ("listpack", "hashtable"),
+        ],
+        |call| call.is(&["SPOP"]) && call.0.len() == 3,
     ),
     Events(
         "the oracle gets SREM instead of SPOP",

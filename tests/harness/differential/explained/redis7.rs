@@ -1,6 +1,6 @@
 //! Intentional differences from Redis 7.0. In each case, Holdfast follows later versions.
 
-use super::Entry::{self, Replies, Skip};
+use super::Entry::{self, Encodings, Replies, Skip};
 use super::{SCANS, same_numbers};
 use crate::reply::Reply;
 
@@ -9,11 +9,9 @@ pub(super) const ENTRIES: &[Entry] = &[
         (c.call.starts_with("Z") || c.call.starts_with("BZ"))
             && same_numbers(c.subject, c.oracle, |a, b| a.to_bits() == b.to_bits())
     }),
-    Replies("small sets of strings are listpacks", |c| {
-        c.has_encodings("listpack", "hashtable")
-    }),
-    Replies("small lists are listpacks", |c| {
-        c.has_encodings("listpack", "quicklist")
+    // Redis 7.0 has no other encoding for a list, and only a list can be a quicklist.
+    Encodings("small lists are listpacks", &[("listpack", "quicklist")], |_| {
+        true
     }),
     Skip("ZRANK and ZREVRANK take a third argument", |call| {
         call.inner().is(&["ZRANK", "ZREVRANK"]) && call.inner().0.len() > 3

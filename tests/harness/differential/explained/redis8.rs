@@ -1,6 +1,6 @@
 //! Intentional differences from Redis 8.8.
 
-use super::Entry::{self, Replies, Skip};
+use super::Entry::{self, Encodings, Replies, Skip};
 use super::{HEXPIRES, lines_without, same_numbers};
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -42,27 +42,31 @@ pub(super) const ENTRIES: &[Entry] = &[
                 && call.has_long_element()
         },
     ),
-    Replies(
-        "a small set can be a listpack after SDIFFSTORE with a repeated key, or after SPOP (the oracle gets SREM)",
-        // Allow this difference only for sets. Hashes use the same encoding names, so exclude keys that start with
-        // `h:`.
-        |c| {
-            c.has_encodings("listpack", "hashtable")
-                && c.call.0.last().is_some_and(|key| !key.starts_with(b"h:"))
-        },
+    Encodings(
+        "a small set can be a listpack after SDIFFSTORE with a repeated key",
+        &[("listpack", "hashtable")],
+        |call| call.is(&["SDIFFSTORE"]) && (3..call.0.len()).any(|at| call.0[2..at].contains(&call.0[at])),
     ),
     Replies("the key pattern `%RW~*` is not shortened to `~*`", |c| {
         c.call.is(&["ACL"])
             && c.subject.lines().concat().contains("%RW~*")
             && lines_without(c.subject, &[]) == lines_without(c.oracle, &[])
     }),
+    Replies(
+        "in a cluster, EXEC reports an earlier error before keys in different slots",
+        |c| c.subject_says("EXECABORT") && c.oracle_says("CROSSSLOT"),
+    ),
     Replies("coordinates have 17 decimals, as in Valkey", |c| {
         (c.call.is(&["GEOPOS"]) || c.call.has("WITHCOORD"))
             && same_numbers(c.subject, c.oracle, |a, b| (a - b).abs() < 2e-17)
     }),
-    Replies(
+    Encodings(
         "a hash returns to a plain listpack when its last field TTL is removed",
-        |c| c.has_encodings("listpack", "listpackex"),
+        &[("listpack", "listpackex")],
+        |call| {
+            call.is(HEXPIRES)
+                || call.is(&["HSETEX", "HGETEX", "HPERSIST", "HDEL", "HGETDEL", "HSET", "HMSET"])
+        },
     ),
     Replies(
         "COMMAND GETKEYS rejects PFMERGE without sources, as in Valkey",
@@ -72,9 +76,16 @@ pub(super) const ENTRIES: &[Entry] = &[
                 && c.subject_says("Invalid arguments specified")
         },
     ),
-    Replies(
+    Encodings(
         "Redis counts the key and the TTL toward the size limit of `embstr`",
-        |c| c.has_encodings("embstr", "raw"),
+        &[("embstr", "raw")],
+        // A value near the limit of 44 bytes, a long key, or a computed value.
+        |call| {
+            call.0
+                .iter()
+                .any(|arg| (30..=44).contains(&arg.len()) || arg.len() == 300)
+                || call.is(&["INCRBYFLOAT", "INCREX"])
+        },
     ),
     Skip(
         "Redis sends two replies to SET with GET and a malformed digest",

@@ -1,6 +1,6 @@
 //! Intentional differences from Valkey 9.1. Where Valkey and Redis 8.8 disagree, Holdfast follows Redis.
 
-use super::Entry::{self, Events, Replies, Skip};
+use super::Entry::{self, Encodings, Events, Replies, Skip};
 use super::{Call, Case, HEXPIRES, lines_without, message};
 
 const FIELD_OPTIONS: &[&str] = &[
@@ -27,9 +27,10 @@ pub(super) const ENTRIES: &[Entry] = &[
         "Valkey has its own errors for MSETEX and for hash field expiry",
         |c| (c.call.is(&["MSETEX"]) || has_fields_clause(&c.call)) && c.both_fail(),
     ),
-    Replies(
+    Encodings(
         "Valkey converts a hash to a hashtable when a field gets a TTL",
-        |c| c.has_encodings("listpackex", "hashtable") || c.has_encodings("listpack", "hashtable"),
+        &[("listpackex", "hashtable"), ("listpack", "hashtable")],
+        has_fields_clause,
     ),
     Replies("Valkey's SORT rejects hexadecimal numbers", |c| {
         c.call.is(&["SORT", "SORT_RO"]) && c.oracle_says("One or more scores")
@@ -74,15 +75,22 @@ pub(super) const ENTRIES: &[Entry] = &[
         &["expire"],
         |call| call.is(&["MSETEX"]),
     ),
-    Replies("Valkey has its own rules for which strings are `embstr`", |c| {
-        c.has_encodings("int", "embstr")
-            || c.has_encodings("raw", "embstr")
-            || c.has_encodings("embstr", "raw")
-    }),
-    Replies("Valkey can store an integer as `raw` if its key is long", |c| {
-        const LONG_KEY_BYTES: usize = 128;
-        c.has_encodings("int", "raw") && c.call.0.last().is_some_and(|key| key.len() > LONG_KEY_BYTES)
-    }),
+    Encodings(
+        "Valkey embeds a string if it fits in 128 bytes together with its key",
+        &[("raw", "embstr"), ("embstr", "raw"), ("int", "raw")],
+        |call| call.0.iter().any(|arg| arg.len() > 44),
+    ),
+    Encodings(
+        "Valkey leaves some integers in the encoding `embstr`",
+        &[("int", "embstr")],
+        |call| {
+            call.starts_with("SET")
+                || call.starts_with("MSET")
+                || call.starts_with("INCR")
+                || call.starts_with("DECR")
+                || call.is(&["GETSET", "PSETEX", "APPEND", "EVAL"])
+        },
+    ),
     Replies("Valkey's HGETEX needs no write permission for its key", |c| {
         c.call.inner().is(&["HGETEX"])
             && c.subject_says("no permissions to access")

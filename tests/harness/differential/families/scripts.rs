@@ -45,6 +45,9 @@ const SCRIPTS: &[&str] = &[
 ];
 
 pub(super) const GENERATORS: &[Maker] = &[
+    with_flags,
+    with_flags,
+    with_flags,
     eval,
     eval,
     |p| {
@@ -73,6 +76,31 @@ pub(super) const GENERATORS: &[Maker] = &[
             .arg(p.any_key())
     },
 ];
+
+/// Runs a script whose header has a random set of flags.
+fn with_flags(p: &mut Pool) -> Command {
+    const FLAGS: [&str; 5] = [
+        "no-writes",
+        "allow-oom",
+        "allow-stale",
+        "no-cluster",
+        "allow-cross-slot-keys",
+    ];
+    const BODIES: [&str; 5] = [
+        "1",
+        "redis.call('ECHO', 'x')",
+        "redis.call('EXISTS', KEYS[1])",
+        "redis.call('DEL', KEYS[1])",
+        "redis.call('SET', KEYS[1], 'x')",
+    ];
+    p.require(CURRENT);
+    let flags: Vec<_> = FLAGS.into_iter().filter(|_| p.chance(1, 3)).collect();
+    let script = format!("#!lua flags={}\nreturn {}", flags.join(","), p.one_of(&BODIES));
+    cmd(p.one_of(&["EVAL", "EVAL", "EVAL_RO"]))
+        .arg(script)
+        .arg("1")
+        .arg(p.key(Text))
+}
 
 fn eval(p: &mut Pool) -> Command {
     call("EVAL", p)
