@@ -49,6 +49,10 @@ pub(super) const ENTRIES: &[Entry] = &[
         "Valkey accepts any word in place of FIELDS, and no options after the fields",
         |call| has_fields_clause(call) && !ends_with_fields(call),
     ),
+    Skip(
+        "Valkey's HSETEX mistakes a key for an option in its events",
+        |call| call.is(&["HSETEX"]) && FIELD_OPTIONS.iter().any(|option| call.has_at(1, option)),
+    ),
     Skip("Valkey has no upper limit for the expiry of a field", |call| {
         has_fields_clause(call) && (call.has("9223372036854775807") || call.has("4611686018427387904"))
     }),
