@@ -104,6 +104,8 @@ fn no_function_crashes_or_hangs_the_server() -> Result<()> {
 /// Runs a non-terminating script and kills it from another connection.
 fn check_killable(server: &Server, script: &str) -> Result<()> {
     let mut runner = connect(server)?;
+    // The watchdog needs one more check to notice that the previous script has freed its memory.
+    wait_until("the server is free", || Ok(!runner.command("GET x")?.is_error()))?;
     runner.send(&["EVAL", script, "0"])?;
     // Wait until another client gets a BUSY error. Use a new connection, so that it is served by a thread that is not
     // running the script.

@@ -143,7 +143,8 @@ impl Busy {
 
     /// Unregisters a finished script.
     pub fn leave(&self, running: &Arc<RunningScript>) {
-        self.running.lock().retain(|r| !Arc::ptr_eq(r, running));
+        let mut registered = self.running.lock();
+        registered.retain(|r| !Arc::ptr_eq(r, running));
         if running.slow.load(Ordering::Relaxed) {
             self.remove_slow(running.kind);
         }
@@ -197,10 +198,17 @@ impl Busy {
     /// Marks a script as slow and logs a warning if it has run for at least `threshold_ms`. This happens once per run.
     pub fn note_slow(&self, running: &RunningScript, threshold: Duration) {
         let took = running.began.elapsed();
-        if took < threshold || running.slow.swap(true, Ordering::Relaxed) {
+        if took < threshold || running.is_slow() {
+            return;
+        }
+        // The watchdog may call this just after the script has ended. Nothing would then clear the flag.
+        let registered = self.running.lock();
+        let has_ended = !registered.iter().any(|r| std::ptr::eq(&**r, running));
+        if has_ended || running.slow.swap(true, Ordering::Relaxed) {
             return;
         }
         self.add_slow(running.kind);
+        drop(registered);
         let (ms, command) = (took.as_millis(), kill_command(running.kind));
         tracing::warn!(
             "Slow script detected: still in execution after {ms} milliseconds. You can try killing the script using the {command} command. Script name is: {}.",
@@ -251,5 +259,19 @@ pub fn kill_command(kind: ScriptKind) -> &'static str {
     match kind {
         ScriptKind::Script => "SCRIPT KILL",
         ScriptKind::Function => "FUNCTION KILL",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_that_has_ended_does_not_make_the_server_busy() {
+        let busy = Busy::new(1, Waits::default());
+        let running = busy.enter(ScriptKind::Script, String::new(), Vec::new(), 0, false);
+        busy.leave(&running);
+        busy.note_slow(&running, Duration::ZERO);
+        assert_eq!(busy.text(), None);
     }
 }
