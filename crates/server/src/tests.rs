@@ -382,8 +382,7 @@ fn leftovers_of_a_panicked_command_reach_no_client() {
         commands: vec![(0, b"half".to_vec())],
         count: 1,
         after_logging: vec![Box::new(|_| panic!("a leftover message was sent"))],
-        is_void: false,
-        frozen_time: None,
+        ..Default::default()
     });
     // Leave the batch unfinished, as a panic would.
     drop(s.client.clone());
