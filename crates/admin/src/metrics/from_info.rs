@@ -31,7 +31,9 @@ pub fn add(page: &mut MetricsPage, lines: &[InfoLine]) {
         match line {
             InfoLine::Single(row) => fields.push(row),
             InfoLine::Group { prefix, label, rows } => {
-                add_group(page, prefix, &label.escape_ascii().to_string(), rows);
+                let label =
+                    str::from_utf8(label).map_or_else(|_| label.escape_ascii().to_string(), Into::into);
+                add_group(page, prefix, &label, rows);
             }
         }
     }
