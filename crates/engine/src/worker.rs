@@ -387,6 +387,8 @@ impl Worker {
         // Do not attribute the changes of this thread's background tasks to the last client.
         self.command.issuer.client_id = 0;
         self.publish();
+        // The watchdog cannot tell a slow script from the cleanup after one.
+        self.engine.scripts.busy.end_silent(self.id);
     }
 
     /// Publishes the counters and frees oversized buffers. A transaction or a script may be running.
