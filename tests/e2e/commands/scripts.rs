@@ -142,36 +142,6 @@ fn long_calls_can_be_killed() -> Result<()> {
 }
 
 #[test]
-fn script_kill_stops_a_script_that_an_unkillable_one_waits_for() -> Result<()> {
-    const LOOP: &str = "redis.log(redis.LOG_WARNING, 'looping') while true do end";
-    // Waits until the other script has started, and then needs its key.
-    const WRITE: &str = "redis.call('set', KEYS[1], 1) if ARGV[1] == '' then return end \
-        redis.log(redis.LOG_WARNING, 'written') \
-        repeat for i = 1, 1e4 do end until redis.call('pubsub', 'numpat') > 0 return redis.call('set', ARGV[1], 1)";
-    let server = start(
-        &Options::new()
-            .threads(4)
-            .directive("busy-reply-threshold", "600000"),
-    )?;
-    let (mut writer, mut looper) = (connect(&server)?, connect(&server)?);
-    let (mut signal, mut admin) = (connect(&server)?, connect(&server)?);
-    writer.call(&["EVAL", WRITE, "1", "a", ""])?;
-    writer.send(&["EVAL", WRITE, "1", "a", "b"])?;
-    wait_until("the first script has written", || {
-        Ok(server.log().contains("written"))
-    })?;
-    looper.send(&["EVAL", LOOP, "1", "b"])?;
-    wait_until("the second script runs", || Ok(server.log().contains("looping")))?;
-    signal.command("PSUBSCRIBE go")?;
-    wait_until("SCRIPT KILL succeeds", || {
-        Ok(!admin.command("SCRIPT KILL")?.is_error())
-    })?;
-    assert!(looper.receive()?.is_error());
-    assert_eq!(writer.receive()?, Reply::ok());
-    Ok(())
-}
-
-#[test]
 fn concurrent_scripts_using_undeclared_keys_after_a_write_finish() -> Result<()> {
     const CLIENTS: usize = 8;
     const ROUNDS: usize = 150;

@@ -267,6 +267,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn kill_skips_scripts_that_have_written_or_are_already_killed() {
+        let busy = Busy::new(3, Waits::default());
+        let enter = |row| busy.enter(ScriptKind::Script, String::new(), Vec::new(), row, row == 0);
+        let scripts = [0, 1, 2].map(enter);
+        for killed in [[false, true, false], [false, true, true]] {
+            assert_eq!(busy.kill(ScriptKind::Script), Ok(()));
+            assert_eq!(scripts.each_ref().map(|script| script.is_killed()), killed);
+        }
+        scripts[1..].iter().for_each(|script| busy.leave(script));
+        assert_eq!(busy.kill(ScriptKind::Script), Err(Unkillable::Wrote));
+    }
+
+    #[test]
     fn a_script_that_has_ended_does_not_make_the_server_busy() {
         let busy = Busy::new(1, Waits::default());
         let running = busy.enter(ScriptKind::Script, String::new(), Vec::new(), 0, false);

@@ -147,14 +147,14 @@ fn error_kinds_have_a_limit() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     for i in 0..128 {
-        fixture.run(&mut s, &format!("DEBUG ERROR E{i}"));
+        fixture.run_bytes(&mut s, format!("DEBUG ERROR 'E{i} text'\r\n").as_bytes());
     }
     assert!(
         fixture
             .run(&mut s, "INFO errorstats")
             .contains("errorstat_E127:count=1 ")
     );
-    fixture.run(&mut s, "DEBUG ERROR E128");
+    fixture.run_bytes(&mut s, b"DEBUG ERROR 'E128 text'\r\n");
     let text = fixture.run(&mut s, "INFO errorstats");
     assert!(
         text.ends_with("# Errorstats errorstat_ERRORSTATS_DISABLED:count=1  "),
