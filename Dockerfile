@@ -20,11 +20,11 @@ RUN eval "${BUILD_COMMAND}"
 FROM ${RUNTIME_IMAGE}
 # Backups to S3 need the CA certificates.
 ARG EXTRA_PACKAGES=ca-certificates
-# The Sentinel profile of docker-compose.yml needs socat.
+# In docker-compose.yml, the failover profile needs haproxy, and the Sentinel profile needs socat.
 # The user has the same ID as in the official images, so that their volumes keep working.
 # Debian's /etc/redis is readable only by the user's previous ID, but people mount their configuration there.
 RUN set -eu; \
-    packages="redis-sentinel redis-tools socat $EXTRA_PACKAGES"; \
+    packages="haproxy redis-sentinel redis-tools socat $EXTRA_PACKAGES"; \
     if ! dpkg -s $packages >/dev/null 2>&1; then \
         apt-get update; \
         DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends $packages; \
@@ -42,6 +42,7 @@ RUN set -eu; \
         for name in cli benchmark; do ln -s /usr/bin/redis-$name $family-$name; done; \
     done
 COPY deploy/docker/ /usr/local/bin/
+COPY LICENSE deploy/licenses/THIRD-PARTY /usr/share/doc/holdfast/
 COPY --from=build /src/target/release/holdfast /usr/local/bin/
 # As in the Redis image, protected mode is off and the container network controls access to the port.
 # /dev/shm is writable even if the root file system is read-only.
@@ -49,6 +50,7 @@ ENV HOLDFAST_DEFAULTS="protected-mode no" HOLDFAST_HEALTH_FILE=/dev/shm/holdfast
 WORKDIR /data
 VOLUME /data
 EXPOSE 6379
-HEALTHCHECK --interval=5s --timeout=3s --start-period=10m CMD ["holdfast", "healthcheck"]
+# The timeout includes the start of the process, which takes seconds on a busy host. Compose's own checks inherit it.
+HEALTHCHECK --interval=5s --timeout=30s --start-period=10m CMD ["holdfast", "healthcheck"]
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["redis-server"]

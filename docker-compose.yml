@@ -1,12 +1,16 @@
-# Three setups for development, each usable from the host and from containers. See docs/guide/install.md.
+# Four setups for development, each usable from the host and from containers. See docs/guide/install.md.
 #
 #   docker compose --profile single up      redis-cli; console at http://localhost:9121
-#   docker compose --profile cluster up     redis-cli -c -p 7001; console at http://localhost:9001
+#   docker compose --profile failover up    redis-cli -p 6400; console at http://localhost:9011
+#   docker compose --profile cluster up     redis-cli -c -p 7001, or redis-cli -p 6401; console at http://localhost:9001
 #   docker compose --profile sentinel up    redis-cli -p 26380 sentinel get-master-addr-by-name mymaster
 #
 # HOLDFAST_IMAGE        local image to run; built from the Dockerfile if it does not exist
 # HOLDFAST_BUS_SECRET   shared secret for the cluster bus; without it, any container on the network can use the bus
+# HOLDFAST_EXTRA_FLAGS  more options for the servers, except in the sentinel profile, such as `--value-compression yes`
 # FAILOVER_TIME_MS      cluster-failover-time; raise it on a very busy machine
+# PRIMARY_WAIT_TIME_MS  cluster-primary-wait-time of the cluster profile; raise it if its containers start slowly
+# FAILOVER_REPLICAS     2, or 1 to leave one node of the failover profile as a voter without data
 # *_PORT                the published ports
 # BUILD_IMAGE, RUNTIME_IMAGE, BUILD_COMMAND   for machines that cannot pull images, see the Dockerfile
 
@@ -21,6 +25,29 @@ x-common: &common
   restart: unless-stopped
   stop_grace_period: 1m
 
+# A replica is healthy once it can take over.
+x-node-health: &node-health
+  test: redis-cli cluster info | grep -c -e cluster_state:ok -e cluster_catching_up:0 | grep -x 2
+
+x-failover-node: &failover-node
+  <<: *common
+  profiles: [failover]
+  environment:
+    HOLDFAST_BUS_SECRET: ${HOLDFAST_BUS_SECRET:-}
+    HOLDFAST_EXTRA_FLAGS: >-
+      --appendonly yes
+      --admin-port 9121 --admin-bind 0.0.0.0
+      --admin-hosts failover-1 failover-2 failover-3
+      --cluster-enabled yes
+      --cluster-failover-time ${FAILOVER_TIME_MS:-1000}
+      --cluster-seeds failover-1:6379,failover-2:6379,failover-3:6379
+      --cluster-initial-primaries 1
+      --cluster-replicas-per-primary ${FAILOVER_REPLICAS:-2}
+      --shutdown-on-sigterm failover
+      --standalone-port 6380
+      ${HOLDFAST_EXTRA_FLAGS:-}
+  healthcheck: *node-health
+
 x-node: &node
   <<: *common
   profiles: [cluster]
@@ -33,14 +60,15 @@ x-node: &node
       --admin-hosts node-1 node-2 node-3 node-4 node-5 node-6
       --cluster-enabled yes
       --cluster-failover-time ${FAILOVER_TIME_MS:-1000}
+      --cluster-primary-wait-time ${PRIMARY_WAIT_TIME_MS:-auto}
       --cluster-seeds node-1:6379,node-2:6379,node-3:6379,node-4:6379,node-5:6379,node-6:6379
       --cluster-initial-primaries 3
       --cluster-replicas-per-primary 1
       --cluster-announce-client-ipv4 127.0.0.1
       --cluster-announce-client-external-only yes
-  healthcheck:
-    # A replica is healthy once it can take over.
-    test: redis-cli cluster info | grep -c -e cluster_state:ok -e cluster_catching_up:0 | grep -x 2
+      --standalone-port 6380
+      ${HOLDFAST_EXTRA_FLAGS:-}
+  healthcheck: *node-health
 
 x-member: &member
   <<: *common
@@ -62,39 +90,83 @@ services:
     profiles: [single]
     build: *build
     command: --appendonly yes --admin-port 9121 --admin-bind 0.0.0.0 --admin-hosts holdfast
+    environment:
+      HOLDFAST_EXTRA_FLAGS: ${HOLDFAST_EXTRA_FLAGS:-}
     ports: ["127.0.0.1:${SINGLE_PORT:-6379}:6379", "127.0.0.1:${SINGLE_ADMIN_PORT:-9121}:9121"]
     volumes: ["holdfast:/data"]
+
+  # The one address of the failover profile. It only picks a node; any node can serve any request.
+  failover:
+    <<: *common
+    profiles: [failover]
+    depends_on: [failover-1, failover-2, failover-3]
+    user: redis
+    entrypoint: [compose-proxy, failover-1, failover-2, failover-3]
+    ports: ["127.0.0.1:${FAILOVER_PORT:-6400}:6379"]
+    healthcheck:
+      test: redis-cli ping | grep -x PONG
+  failover-1:
+    <<: *failover-node
+    build: *build
+    ports: ["127.0.0.1:${FAILOVER_1_ADMIN_PORT:-9011}:9121"]
+    volumes: ["failover-1:/data"]
+  failover-2:
+    <<: *failover-node
+    ports: ["127.0.0.1:${FAILOVER_2_ADMIN_PORT:-9012}:9121"]
+    volumes: ["failover-2:/data"]
+  failover-3:
+    <<: *failover-node
+    ports: ["127.0.0.1:${FAILOVER_3_ADMIN_PORT:-9013}:9121"]
+    volumes: ["failover-3:/data"]
 
   node-1:
     <<: *node
     build: *build
     command: --cluster-announce-client-port ${NODE_1_PORT:-7001}
-    ports: ["127.0.0.1:${NODE_1_PORT:-7001}:6379", "127.0.0.1:${NODE_1_ADMIN_PORT:-9001}:9121"]
+    ports:
+      - 127.0.0.1:${NODE_1_PORT:-7001}:6379
+      - 127.0.0.1:${NODE_1_STANDALONE_PORT:-6401}:6380
+      - 127.0.0.1:${NODE_1_ADMIN_PORT:-9001}:9121
     volumes: ["node-1:/data"]
   node-2:
     <<: *node
     command: --cluster-announce-client-port ${NODE_2_PORT:-7002}
-    ports: ["127.0.0.1:${NODE_2_PORT:-7002}:6379", "127.0.0.1:${NODE_2_ADMIN_PORT:-9002}:9121"]
+    ports:
+      - 127.0.0.1:${NODE_2_PORT:-7002}:6379
+      - 127.0.0.1:${NODE_2_STANDALONE_PORT:-6402}:6380
+      - 127.0.0.1:${NODE_2_ADMIN_PORT:-9002}:9121
     volumes: ["node-2:/data"]
   node-3:
     <<: *node
     command: --cluster-announce-client-port ${NODE_3_PORT:-7003}
-    ports: ["127.0.0.1:${NODE_3_PORT:-7003}:6379", "127.0.0.1:${NODE_3_ADMIN_PORT:-9003}:9121"]
+    ports:
+      - 127.0.0.1:${NODE_3_PORT:-7003}:6379
+      - 127.0.0.1:${NODE_3_STANDALONE_PORT:-6403}:6380
+      - 127.0.0.1:${NODE_3_ADMIN_PORT:-9003}:9121
     volumes: ["node-3:/data"]
   node-4:
     <<: *node
     command: --cluster-announce-client-port ${NODE_4_PORT:-7004}
-    ports: ["127.0.0.1:${NODE_4_PORT:-7004}:6379", "127.0.0.1:${NODE_4_ADMIN_PORT:-9004}:9121"]
+    ports:
+      - 127.0.0.1:${NODE_4_PORT:-7004}:6379
+      - 127.0.0.1:${NODE_4_STANDALONE_PORT:-6404}:6380
+      - 127.0.0.1:${NODE_4_ADMIN_PORT:-9004}:9121
     volumes: ["node-4:/data"]
   node-5:
     <<: *node
     command: --cluster-announce-client-port ${NODE_5_PORT:-7005}
-    ports: ["127.0.0.1:${NODE_5_PORT:-7005}:6379", "127.0.0.1:${NODE_5_ADMIN_PORT:-9005}:9121"]
+    ports:
+      - 127.0.0.1:${NODE_5_PORT:-7005}:6379
+      - 127.0.0.1:${NODE_5_STANDALONE_PORT:-6405}:6380
+      - 127.0.0.1:${NODE_5_ADMIN_PORT:-9005}:9121
     volumes: ["node-5:/data"]
   node-6:
     <<: *node
     command: --cluster-announce-client-port ${NODE_6_PORT:-7006}
-    ports: ["127.0.0.1:${NODE_6_PORT:-7006}:6379", "127.0.0.1:${NODE_6_ADMIN_PORT:-9006}:9121"]
+    ports:
+      - 127.0.0.1:${NODE_6_PORT:-7006}:6379
+      - 127.0.0.1:${NODE_6_STANDALONE_PORT:-6406}:6380
+      - 127.0.0.1:${NODE_6_ADMIN_PORT:-9006}:9121
     volumes: ["node-6:/data"]
 
   server-1:
@@ -140,6 +212,9 @@ services:
 
 volumes:
   holdfast:
+  failover-1:
+  failover-2:
+  failover-3:
   node-1:
   node-2:
   node-3:

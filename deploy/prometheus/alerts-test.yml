@@ -41,3 +41,32 @@ tests:
           - { labels: '{alertname="HoldfastBackupFailed", job="a"}', value: 1 }
           - { labels: '{alertname="HoldfastBackupStale", job="a"}', value: 1 }
           - { labels: '{alertname="HoldfastRestoreIncomplete", job="a"}', value: 1 }
+  - interval: 1m
+    input_series:
+      # Node a fails three requests. Node b failed some long ago, and must raise no alert.
+      - { series: 'holdfast_forwarded_requests_failed_total{instance="a"}', values: 0+0x4 3+0x4 }
+      - { series: 'holdfast_forwarded_requests_failed_total{instance="b"}', values: 7+0x9 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="HoldfastForwardingFailed", instance="a"}', value: 1 }
+
+  - interval: 1m
+    input_series:
+      # Node a has a full disk that also fails. Node b has no tier-dir, and must raise no alert.
+      - { series: 'holdfast_tier_can_make_room{instance="a"}', values: 0+0x12 }
+      - { series: 'holdfast_tier_max_bytes{instance="a"}', values: 100+0x12 }
+      - { series: 'holdfast_tier_live_bytes{instance="a"}', values: 90+0x12 }
+      - { series: 'holdfast_tier_read_errors_total{instance="a"}', values: 0+1x12 }
+      - { series: 'holdfast_tier_read_timeouts_total{instance="a"}', values: 0+0x12 }
+      - { series: 'holdfast_tier_can_make_room{instance="b"}', values: 0+0x12 }
+      - { series: 'holdfast_tier_max_bytes{instance="b"}', values: 0+0x12 }
+      - { series: 'holdfast_tier_live_bytes{instance="b"}', values: 0+0x12 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="HoldfastTierHasNoRoom", instance="a"}', value: 1 }
+          - { labels: '{alertname="HoldfastTierNearlyFull", instance="a"}', value: 1 }
+          - { labels: '{alertname="HoldfastTierReadFailed", instance="a"}', value: 1 }

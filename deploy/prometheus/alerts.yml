@@ -110,6 +110,36 @@ groups:
         annotations:
           summary: The cluster is down. CLUSTER INFO shows the reason.
 
+      - alert: HoldfastTierHasNoRoom
+        expr: holdfast_tier_can_make_room == 0 and holdfast_tier_max_bytes > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No more values can move to disk, so writes are refused or keys are evicted. See INFO tier and the log.
+
+      - alert: HoldfastTierNearlyFull
+        expr: holdfast_tier_live_bytes > 0.7 * holdfast_tier_max_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The values on disk take over 70 % of tier-max-size. Raise it, or delete keys.
+
+      - alert: HoldfastTierReadFailed
+        expr: increase(holdfast_tier_read_errors_total[10m]) + increase(holdfast_tier_read_timeouts_total[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Values could not be read from tier-dir. Check the disk, and fail over if the log reports damage.
+
+      - alert: HoldfastForwardingFailed
+        expr: increase(holdfast_forwarded_requests_failed_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Requests on the standalone port failed, because this node could not reach their primary. See CLUSTER INFO.
+
       - alert: HoldfastNoRaftLeader
         expr: holdfast_raft_has_leader == 0
         for: 1m

@@ -2,6 +2,7 @@
 
 mod cache;
 mod compare;
+mod forwarding;
 mod instructions;
 mod large_commands;
 mod replication_acks;
@@ -23,6 +24,7 @@ use holdfast_tests::server::tool;
 enum Benchmark {
     Cache(cache::Arguments),
     Compare(compare::Arguments),
+    Forwarding(forwarding::Arguments),
     Instructions(instructions::Arguments),
     LargeCommands(large_commands::Arguments),
     ReplicationAcks(replication_acks::Arguments),
@@ -68,6 +70,7 @@ fn main() -> Result<()> {
     match Benchmark::parse() {
         Benchmark::Cache(arguments) => cache::main(&arguments),
         Benchmark::Compare(arguments) => compare::main(&arguments),
+        Benchmark::Forwarding(arguments) => forwarding::main(&arguments),
         Benchmark::Instructions(arguments) => instructions::main(&arguments),
         Benchmark::LargeCommands(arguments) => large_commands::main(arguments),
         Benchmark::ReplicationAcks(arguments) => replication_acks::main(arguments),

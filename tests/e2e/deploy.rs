@@ -83,3 +83,9 @@ fn chart_runs_a_standalone_server_needs_helm() -> Result<()> {
 fn chart_runs_a_cluster_with_tls_needs_helm() -> Result<()> {
     check_chart("cluster")
 }
+
+#[test]
+#[ignore = "needs Docker"]
+fn chart_fails_over_with_a_witness_needs_helm() -> Result<()> {
+    check_chart("failover")
+}

@@ -9,6 +9,7 @@ mod architecture;
 mod authority;
 mod benchmarks;
 mod cluster;
+mod cold_values;
 mod commands;
 mod deploy;
 mod docs;
@@ -16,6 +17,7 @@ mod persistence;
 mod replication;
 mod search;
 mod security;
+mod standalone_port;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

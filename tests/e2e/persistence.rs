@@ -6,6 +6,7 @@ mod aof_on_replica;
 mod aof_round_trips;
 mod backup;
 mod check_tools;
+mod compression;
 mod crashes;
 mod current_servers;
 mod damaged_files;

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 
 use crate::client::Client;
+use crate::reply::Reply;
 
 /// Runs a command line and returns the reply's [`crate::reply::Reply::lines`], joined with spaces.
 ///
@@ -38,6 +39,38 @@ pub fn number(client: &mut Client, section: &str, field: &str) -> Result<u64> {
     value
         .parse()
         .with_context(|| format!("{field} of INFO {section} is {value:?}"))
+}
+
+/// Returns the memory that does not count toward `maxmemory`, without the threads' own buffers, in bytes.
+///
+/// # Errors
+/// Fails if the server does not reply.
+pub fn uncounted_bytes(client: &mut Client) -> Result<u64> {
+    let info = client.call(&["INFO", "memory"])?;
+    let all = number_in(&info, "mem_not_counted_for_evict:")?;
+    Ok(all.saturating_sub(number_in(&info, "mem_thread_buffers:").unwrap_or(0)))
+}
+
+/// Returns the memory that counts toward `maxmemory`, in bytes.
+///
+/// # Errors
+/// Fails if the server does not reply.
+pub fn counted_bytes(client: &mut Client) -> Result<u64> {
+    counted_bytes_in(&client.call(&["INFO", "memory"])?)
+}
+
+/// Like [`counted_bytes`], from a reply to INFO.
+///
+/// # Errors
+/// Fails if the reply has no memory section.
+pub fn counted_bytes_in(info: &Reply) -> Result<u64> {
+    Ok(number_in(info, "used_memory:")?.saturating_sub(number_in(info, "mem_not_counted_for_evict:")?))
+}
+
+fn number_in(info: &Reply, label: &str) -> Result<u64> {
+    let mut lines = info.text().unwrap_or_default().lines();
+    let number = lines.find_map(|line| line.strip_prefix(label)?.parse().ok());
+    number.with_context(|| format!("INFO has no {label}"))
 }
 
 fn look_up(client: &mut Client, section: &str, field: &str) -> Result<Option<String>> {

@@ -27,7 +27,7 @@ use crate::client::Client;
 use crate::clocks::WallClock;
 use crate::faults::SmallDisk;
 use crate::namespaces::Network;
-use crate::ports::free_cluster_ports;
+use crate::ports::{free_cluster_ports, free_port};
 use crate::server::{Options, Role, Server};
 use crate::wait::wait_until;
 
@@ -64,6 +64,10 @@ pub struct NodeLocation {
     host: usize,
     port: u16,
     bus: u16,
+    /// The standalone port, or 0 if there is none.
+    standalone: u16,
+    /// The sentinel port, or 0 if there is none.
+    sentinel: u16,
 }
 
 /// A node, whose address and directory survive restarts.
@@ -117,7 +121,14 @@ impl Cluster {
                 true => (6379, 16379),
                 false => free_cluster_ports()?,
             };
+            let optional_port = |is_wanted: bool, usual: u16| match (is_wanted, cluster.setup.hosts) {
+                (false, _) => Ok(0),
+                (true, true) => Ok(usual),
+                (true, false) => free_port(),
+            };
             let place = NodeLocation {
+                standalone: optional_port(cluster.setup.standalone, 6380)?,
+                sentinel: optional_port(cluster.setup.sentinel, 26379)?,
                 host: number,
                 port,
                 bus,
@@ -144,6 +155,11 @@ impl Cluster {
             let id = cluster.ask(number, "CLUSTER MYID")?;
             cluster.nodes[number].id = id;
         }
+        if cluster.setup.primaries == 1 {
+            cluster.form_one_shard().with_context(|| cluster.logs())?;
+            cluster.wait_until_healthy()?;
+            return Ok(cluster);
+        }
         let mut words = vec!["--cluster".to_owned(), "create".to_owned()];
         words.extend(cluster.nodes.iter().map(|node| node.address.to_string()));
         words.push("--cluster-replicas".to_owned());
@@ -156,6 +172,46 @@ impl Cluster {
         );
         cluster.wait_until_healthy()?;
         Ok(cluster)
+    }
+
+    /// Makes the first node the primary of all slots and of all other nodes. redis-cli needs three primaries.
+    fn form_one_shard(&self) -> Result<()> {
+        self.ask(0, "CLUSTER ADDSLOTSRANGE 0 16383")?;
+        let (first, id) = (&self.nodes[0], self.id(0));
+        let meet = format!(
+            "CLUSTER MEET {} {} {}",
+            first.address.ip(),
+            first.place.port,
+            first.place.bus
+        );
+        for node in 1..self.count() {
+            wait_until("the node joins", || Ok(self.ask(node, &meet).is_ok()))?;
+            wait_until("the node is a replica", || {
+                Ok(self.ask(node, &format!("CLUSTER REPLICATE {id}")).is_ok())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the address of a node's standalone port.
+    pub fn standalone_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.nodes[node].address.ip(), self.nodes[node].place.standalone)
+    }
+
+    /// Returns the address of a node's sentinel port.
+    pub fn sentinel_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.nodes[node].address.ip(), self.nodes[node].place.sentinel)
+    }
+
+    /// Connects to a node's standalone port.
+    ///
+    /// # Errors
+    /// Fails if the node is down.
+    pub fn connect_standalone(&self, node: usize) -> Result<Client> {
+        let mut client =
+            self.connect_from(self.clients(), NODE_QUERY_TIMEOUT)(self.standalone_address(node))?;
+        client.set_timeout(crate::client::REPLY_TIMEOUT);
+        Ok(client)
     }
 
     /// Returns the options for a node's data directory and wall clock.
@@ -178,6 +234,14 @@ impl Cluster {
             .clone()
             .port(place.port)
             .directive("cluster-port", &place.bus.to_string());
+        let options = match place.standalone {
+            0 => options,
+            port => options.directive("standalone-port", &port.to_string()),
+        };
+        let options = match place.sentinel {
+            0 => options,
+            port => options.directive("sentinel-port", &port.to_string()),
+        };
         match &self.network {
             Some(network) => network.host(place.host).start(self.setup.role, &options),
             None => Server::start(self.setup.role, &options),
@@ -460,7 +524,7 @@ impl Cluster {
             let view = self.ask(node, "CLUSTER NODES")?;
             if let Some(line) = view
                 .lines()
-                .find(|line| line.contains("fail") || line.contains("handshake"))
+                .find(|line| line.contains(",fail") || line.contains("handshake"))
             {
                 return Ok(Some(format!("node {node} sees {line}")));
             }
@@ -473,7 +537,9 @@ impl Cluster {
                 }
                 if self.setup.role == Role::Subject {
                     let in_sync = self.cluster_info(node, "cluster_in_sync_replicas")?;
-                    if in_sync != self.setup.replicas.to_string() {
+                    // A replica that declines promotion is never in sync.
+                    let declines = |line: &&str| line.contains("nofailover") && line.contains(self.id(node));
+                    if in_sync != (self.setup.replicas - view.lines().filter(declines).count()).to_string() {
                         return Ok(Some(format!("node {node} has {in_sync} replicas in sync")));
                     }
                 }

@@ -1,14 +1,16 @@
-//! Sends random command streams to the subject (the server under test) and the oracle (Redis or Valkey), and compares
-//! every reply.
+//! Sends random command streams to the subject (the server under test) and the oracle (Redis, Valkey or a single
+//! Holdfast), and compares every reply.
 //!
 //! [`stream`] generates the commands for a seed, using [`pool`] and [`families`]. [`driver`] sends them to both servers
 //! in batches and compares the results using [`replies`], [`chance`] and `state`. [`explained`] lists the intentional
-//! differences. [`minimise`] shortens a stream that causes any other difference.
+//! differences, and [`examples`] shows that each of them exists. [`minimise`] shortens a stream that causes any other
+//! difference.
 
 pub mod chance;
 mod counters;
 pub mod driver;
 mod events;
+pub mod examples;
 pub mod explained;
 pub mod families;
 mod judge;
@@ -25,13 +27,15 @@ pub mod stream;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
+use crate::cluster::{Cluster, Setup};
 use crate::server::{Options, Role, Server};
 use crate::words::join_short;
 use driver::{Difference, Driver, Tally};
 use families::Family;
 use oracle::Oracle;
+use side::Side;
 use situation::Situation;
 use stream::{Stream, Unit};
 
@@ -74,7 +78,7 @@ impl Config {
             commands,
             families: Vec::new(),
             state_every: 1000,
-            counted_commands: if against == Oracle::Redis7 { 0 } else { 3000 },
+            counted_commands: if against.has_equal_counters() { 3000 } else { 0 },
             minimise: Duration::from_secs(60),
             keep_going: false,
             threads: 2,
@@ -88,8 +92,53 @@ impl Config {
 
 /// The two servers of a run.
 pub struct Servers {
-    subject: Server,
+    subject: Subject,
     oracle: Server,
+}
+
+/// The server under test.
+enum Subject {
+    Single(Server),
+    /// A primary, and a replica that forwards to it.
+    Forwarding(Cluster),
+}
+
+impl Subject {
+    fn connect(&self) -> Result<Side<'_>> {
+        match self {
+            Self::Single(server) => Side::new(server, server.address()),
+            Self::Forwarding(cluster) => Side::new(cluster.server(1)?, cluster.standalone_address(1)),
+        }
+    }
+}
+
+impl Servers {
+    fn start(config: &Config) -> Result<Servers> {
+        // Raise `hz` so that blocking commands time out promptly. Redis checks their timeouts only `hz` times per second.
+        let options = Options::new().threads(config.threads).directive("hz", "500");
+        // Redis 7.0 has no listpack sets.
+        let options = match config.against {
+            Oracle::Redis7 => options.encodings_of_redis(),
+            Oracle::Redis8 | Oracle::Valkey9 | Oracle::Holdfast => options,
+        };
+        let situation = config.situation;
+        let oracle = situation.start(config.against.role(), options.clone())?;
+        let subject = match &config.planted {
+            None if config.against == Oracle::Holdfast => {
+                ensure!(
+                    situation == Situation::Primary,
+                    "a cluster has no situation {situation:?}"
+                );
+                let setup = Setup::standalone(1, 1).directive("threads", &config.threads.to_string());
+                Subject::Forwarding(Cluster::start(setup)?)
+            }
+            None => Subject::Single(situation.start(Role::Subject, options)?),
+            Some((name, value)) => {
+                Subject::Single(situation.start(config.against.role(), options.directive(name, value))?)
+            }
+        };
+        Ok(Servers { subject, oracle })
+    }
 }
 
 /// The results of a run.
@@ -99,8 +148,6 @@ pub struct Report {
     pub commands: u64,
     /// A formatted table of the intentional differences and how often each occurred.
     pub explained: String,
-    /// The intentional differences that did not occur.
-    pub unused: Vec<explained::Reason>,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
     /// Maps each kind of difference to its description and its count. The description includes the commands that cause
@@ -115,20 +162,7 @@ pub struct Report {
 /// # Errors
 /// Fails if a server does not start or a connection breaks.
 pub fn run(config: &Config) -> Result<Report> {
-    // Raise `hz` so that blocking commands time out promptly. Redis checks their timeouts only `hz` times per second.
-    let options = Options::new().threads(config.threads).directive("hz", "500");
-    // Redis 7.0 has no listpack sets.
-    let options = match config.against {
-        Oracle::Redis7 => options.encodings_of_redis(),
-        Oracle::Redis8 | Oracle::Valkey9 => options,
-    };
-    let situation = config.situation;
-    let oracle = situation.start(config.against.role(), options.clone())?;
-    let subject = match &config.planted {
-        None => situation.start(Role::Subject, options)?,
-        Some((name, value)) => situation.start(config.against.role(), options.directive(name, value))?,
-    };
-    let servers = Servers { subject, oracle };
+    let servers = Servers::start(config)?;
     let mut stream = Stream::new(config.seed, &config.families, config.against);
     let mut tally = Tally::default();
     let mut commands = 0;
@@ -144,7 +178,6 @@ pub fn run(config: &Config) -> Result<Report> {
     Ok(Report {
         commands,
         explained: tally.usage.to_text(config.against),
-        unused: tally.usage.unused(config.against),
         coverage: tally.coverage,
         differences: tally.differences,
     })

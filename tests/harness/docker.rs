@@ -14,7 +14,13 @@ use crate::wait::wait_until;
 
 const INSTALL_HINT: &str = "apt-get install docker.io docker-compose mmdebstrap, and start the engine";
 /// The files that the Dockerfile needs in addition to the binary.
-const CONTEXT_FILES: [&str; 3] = ["Dockerfile", ".dockerignore", "deploy/docker"];
+const CONTEXT_FILES: [&str; 5] = [
+    "Dockerfile",
+    ".dockerignore",
+    "LICENSE",
+    "deploy/docker",
+    "deploy/licenses",
+];
 
 /// Returns the repository root.
 pub fn repository() -> PathBuf {

@@ -17,6 +17,8 @@ import xml.etree.ElementTree
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Set in the child that runs inside the namespace.
 INSIDE = "HOLDFAST_SUITE_NAMESPACE"
+# An option for `arguments`. Pass its value to `Servers.start_entry`.
+FORWARDED = ("--forwarded", {"action": "store_true", "help": "use the standalone port of a replica in a cluster"})
 
 
 def arguments(description, *more):
@@ -46,7 +48,7 @@ def alone(name):
         yield
 
 
-def venv(folder, packages):
+def venv(folder, packages, *pip_options):
     """Creates a virtual environment with these packages and their dependencies. Rebuilds it when the list changes."""
     folder = pathlib.Path(folder)
     python = folder / "bin/python"
@@ -55,7 +57,7 @@ def venv(folder, packages):
     if not (stamp.exists() and stamp.read_text() == wanted):
         shutil.rmtree(folder, ignore_errors=True)
         run(sys.executable, "-m", "venv", folder)
-        run(python, "-m", "pip", "install", "--quiet", *packages)
+        run(python, "-m", "pip", "install", "--quiet", *pip_options, *packages)
         stamp.write_text(wanted)
     return python
 
@@ -137,7 +139,7 @@ class Servers:
         self.folder = pathlib.Path(folder)
         shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir(parents=True)
-        self.children = []
+        self.children = {}
 
     def __enter__(self):
         return self
@@ -167,7 +169,7 @@ class Servers:
                 stderr=out,
                 stdin=subprocess.DEVNULL,
             )
-        self.children.append(child)
+        self.children[child] = name
         deadline = time.monotonic() + 60
         while True:
             try:
@@ -178,10 +180,88 @@ class Servers:
                     raise SystemExit(f"the server {name} did not start:\n{log.read_text()}")
                 time.sleep(0.05)
 
+    def start_entry(self, binary, port, is_forwarded, *options):
+        """Starts a server for clients on `port`. If `is_forwarded`, that is the standalone port of a replica."""
+        if is_forwarded:
+            Shard(self, binary, [Shard.FIRST_PORT + 100, port], *options)
+        else:
+            self.start(binary, port, *options)
+
+    def check_running(self):
+        """Fails if a server has ended."""
+        for child, name in self.children.items():
+            if child.poll() is not None:
+                raise SystemExit(f"the server {name} ended with {child.returncode}:\n{self.log_tail(name, 40)}")
+
     def log_tail(self, name, lines=20):
         """The last lines of the log of the server with this port, or on this host."""
         text = (self.folder / f"{name}.log").read_text(errors="replace")
         return "\n".join(text.splitlines()[-lines:])
+
+
+class Shard:
+    """A Holdfast cluster of one shard, with one node for each standalone port. Node 0 starts as the primary."""
+
+    FIRST_PORT = 7000
+
+    def __init__(self, servers, binary, standalone_ports, *options):
+        self.servers, self.binary, self.standalone_ports, self.options = servers, binary, standalone_ports, options
+        self.nodes = range(len(standalone_ports))
+        self.children = {}
+        for node in self.nodes:
+            self.start(node)
+        self.ask(0, "CLUSTER ADDSLOTSRANGE 0 16383")
+        primary = self.ask(0, "CLUSTER MYID")
+        for node in self.nodes[1:]:
+            self.ask(node, f"CLUSTER MEET 127.0.0.1 {self.FIRST_PORT}")
+            wait_until("the node is a replica", lambda: self.ask(node, f"CLUSTER REPLICATE {primary}") == "+OK")
+        self.wait_until_healthy()
+
+    def start(self, node):
+        options = ["--cluster-enabled", "yes", "--standalone-port", str(self.standalone_ports[node]), *self.options]
+        options += ["--repl-diskless-sync-delay", "0"]
+        self.children[node] = self.servers.start(self.binary, self.FIRST_PORT + node, *options)
+        wait_until("the node has loaded its data", lambda: self.ask(node, "PING") == "+PONG")
+
+    def kill(self, node):
+        child = self.children.pop(node)
+        del self.servers.children[child]
+        child.kill()
+        child.wait()
+
+    def ask(self, node, line):
+        """Sends a command to a node's cluster port. Returns a bulk string's text, or else the reply's first line."""
+        with socket.create_connection(("127.0.0.1", self.FIRST_PORT + node)) as client, client.makefile("rb") as replies:
+            client.sendall(f"{line}\r\n".encode())
+            first = replies.readline().decode().strip()
+            return replies.read(int(first[1:])).decode() if first.startswith("$") else first
+
+    def primary(self):
+        """Returns the running node that is the primary, or None."""
+        return next((node for node in self.children if "role:master" in self.ask(node, "INFO replication")), None)
+
+    def wait_until_healthy(self):
+        """Waits until all replicas are in sync, and the cluster has all its voters."""
+        voters = (len(self.nodes) - 1) // 2 * 2 + 1
+
+        def is_healthy():
+            primary, infos = self.primary(), [self.ask(node, "CLUSTER INFO").split() for node in self.nodes]
+            return (
+                all("cluster_state:ok" in info and f"cluster_raft_voters:{voters}" in info for info in infos)
+                and primary is not None
+                and f"cluster_in_sync_replicas:{len(self.nodes) - 1}" in infos[primary]
+            )
+
+        wait_until("the cluster is healthy", is_healthy)
+
+
+def wait_until(what, condition, seconds=120):
+    """Polls until the condition holds."""
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            raise SystemExit(f"timed out waiting until {what}")
+        time.sleep(0.05)
 
 
 def is_redis(binary):

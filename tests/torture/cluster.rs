@@ -36,13 +36,13 @@ pub struct Arguments {
     #[arg(long, value_delimiter = ',')]
     faults: Vec<ClusterFault>,
     /// Runs this redis-server or valkey-server instead of Holdfast.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "standalone")]
     server: Option<PathBuf>,
     /// After each seed, runs the same faults on this valkey-server or redis-server. Its results do not fail the run.
-    #[arg(long, value_name = "SERVER")]
+    #[arg(long, value_name = "SERVER", conflicts_with = "standalone")]
     beside: Option<PathBuf>,
     /// Count a write as acknowledged only if WAIT confirms that all replicas have it.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "standalone")]
     wait: bool,
     /// Sets a directive on every node, for example `--set replication-acks none`. It does not apply to `--beside`.
     #[arg(long, num_args = 2, value_names = ["NAME", "VALUE"])]

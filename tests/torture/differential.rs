@@ -60,11 +60,10 @@ pub fn main(arguments: Arguments) -> anyhow::Result<()> {
         commands: arguments.commands,
         families: arguments.families,
         state_every: arguments.state_every,
-        // Redis 7.0 counts blocking commands and scripts differently.
-        counted_commands: if arguments.against == Oracle::Redis7 {
-            0
-        } else {
+        counted_commands: if arguments.against.has_equal_counters() {
             u64::MAX
+        } else {
+            0
         },
         minimise: Duration::from_secs(arguments.minimise),
         keep_going: arguments.keep_going,

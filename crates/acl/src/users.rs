@@ -62,7 +62,8 @@ pub struct Account {
 }
 
 impl Account {
-    fn new(name: &[u8], user: User, defaults: &Defaults<'_>) -> Arc<Self> {
+    /// Creates an account that is in no table, so that no ACL command can change it.
+    pub fn new(name: &[u8], user: User, defaults: &Defaults<'_>) -> Arc<Self> {
         Arc::new(Self {
             name: name.into(),
             unrestricted: AtomicBool::new(user.is_unrestricted(defaults)),

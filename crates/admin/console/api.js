@@ -42,8 +42,9 @@ export const logOut = () => request('logout', {});
 export const loadHistory = () => request('history');
 
 export async function loadSession() {
-  const { user, can_log_out: canLogOut, commands } = await request('session', undefined, POLL_TIMEOUT_MS);
-  Object.assign(session, { user, canLogOut, commands: new Set(commands) });
+  const reply = await request('session', undefined, POLL_TIMEOUT_MS);
+  const { user, can_log_out: canLogOut, commands, has_standalone_port: hasStandalonePort, databases } = reply;
+  Object.assign(session, { user, canLogOut, commands: new Set(commands), hasStandalonePort, databases });
 }
 
 /** Returns true if the user may run all these commands. A subcommand is written as `config|get`. */
@@ -51,18 +52,21 @@ export const may = (...names) => names.every((name) => session.commands.has(name
 export const inCluster = () => session.server.cluster_enabled === '1';
 export const isReplica = () => session.server.role === 'slave';
 
-/** Runs commands on one new connection. Error replies are returned, not thrown. */
-export async function pipeline(commands, { db = session.db, timeoutMs } = {}) {
+/** Returns the options of `pipeline` that reach the keys of the whole cluster, if this node can forward commands. */
+export const allKeys = () => ({ wholeCluster: session.hasStandalonePort });
+
+/** Runs commands on one new connection, by default to this node. Error replies are returned, not thrown. */
+export async function pipeline(commands, { db = session.db, timeoutMs, wholeCluster = false } = {}) {
   // Without READONLY, a cluster replica redirects reads of its own keys.
-  const setup = inCluster() && isReplica() && may('readonly') ? [['READONLY']] : [];
+  const setup = !wholeCluster && inCluster() && isReplica() && may('readonly') ? [['READONLY']] : [];
   const encode = (argument) => (typeof argument === 'number' ? String(argument) : argument);
   const encoded = [...setup, ...commands].map((command) => command.map(encode));
-  const { replies } = await request('commands', { db, commands: encoded }, timeoutMs);
+  const { replies } = await request('commands', { db, whole_cluster: wholeCluster, commands: encoded }, timeoutMs);
   return replies.slice(setup.length);
 }
 
 /** Runs independent commands in as many requests as the API's limits require. An oversized command gets an error. */
-export async function batch(commands) {
+export async function batch(commands, options) {
   const parts = [];
   for (const command of commands) {
     const size = JSON.stringify(command).length;
@@ -75,7 +79,7 @@ export async function batch(commands) {
   const replies = [];
   for (const part of parts) {
     if (part.size > MAX_BATCH_CHARACTERS) replies.push({ error: 'The command is too large.' });
-    else replies.push(...(await pipeline(part.commands)));
+    else replies.push(...(await pipeline(part.commands, options)));
   }
   return replies;
 }
@@ -88,6 +92,8 @@ export function firstOrThrow([reply]) {
 
 /** Runs one command. Throws if the reply is an error. */
 export const call = async (...command) => firstOrThrow(await pipeline([command]));
+/** Runs one command for a key that may be on another node. Throws if the reply is an error. */
+export const callOnKeys = async (...command) => firstOrThrow(await pipeline([command], allKeys()));
 
 /** Returns the fields of the given INFO sections. */
 export async function info(...sections) {

@@ -1,6 +1,6 @@
 // The key browser: a search with SCAN on the left, and the selected key on the right.
 
-import { batch, call, inCluster, pipeline } from './api.js';
+import { allKeys, batch, callOnKeys, inCluster, pipeline, session } from './api.js';
 import { display, fromHex, toHex } from './bytes.js';
 import { fill, h } from './dom.js';
 import { count, plural } from './format.js';
@@ -12,7 +12,7 @@ import { button, databasePicker, empty, searchField, select, tag } from './widge
 export const keys = {
   id: 'keys',
   title: 'Keys',
-  summary: 'Find, inspect and change the keys on this server.',
+  summary: 'Find, inspect and change keys.',
   icon: 'M5 8a3 3 0 1 0 0 6 3 3 0 0 0 0-6zM7.2 8.8L13.5 2.5M11.5 4.5l2 2',
   needs: ['scan', 'type'],
   open: (page) => new KeyBrowser(page),
@@ -30,12 +30,12 @@ async function scanPage({ text, type, cursor }) {
   const filters = ['MATCH', isPattern(text) ? text : `*${text}*`, ...(type ? ['TYPE', type] : [])];
   const found = [];
   for (let step = 0; step < MAX_SCANS_PER_PAGE && found.length < PAGE_KEYS; step += 1) {
-    const [next, names] = await call('SCAN', cursor, 'COUNT', step < 2 ? PAGE_KEYS : 1000, ...filters);
+    const [next, names] = await callOnKeys('SCAN', cursor, 'COUNT', step < 2 ? PAGE_KEYS : 1000, ...filters);
     found.push(...names);
     cursor = next;
     if (cursor === '0') break;
   }
-  const types = await batch(found.map((key) => ['TYPE', key]));
+  const types = await batch(found.map((key) => ['TYPE', key]), allKeys());
   const rows = found.map((key, index) => ({ key, name: display(key), type: types[index].status }));
   // A key has no type here if the user may not access it, if it has moved, or if its name is too long to send.
   const readable = rows.filter((row) => row.type).sort((a, b) => collator.compare(a.name, b.name));
@@ -59,7 +59,7 @@ class KeyBrowser {
       event.preventDefault();
       this.#start();
     };
-    page.actions(databasePicker(() => this.#start()));
+    page.actions(databasePicker(() => this.#start(), allKeys()));
     page.show(
       h('form.key-search', { role: 'search', onsubmit }, this.#text, this.#type, h('button.primary', 'Search')),
       h('div.browser', h('div.card', this.#list, h('div.footnote.spread', this.#summary, this.#more)), this.#detail));
@@ -97,7 +97,7 @@ class KeyBrowser {
   /** Opens the key with exactly the searched name, or says which cluster node would have it. */
   async #showExactMatch(search) {
     if (!search.text || isPattern(search.text)) return;
-    const [reply] = await pipeline([['TYPE', search.text]]);
+    const [reply] = await pipeline([['TYPE', search.text]], allKeys());
     const relevant = isError(reply) ? explain(reply.error) && this.#rows.size === 0 : reply.status !== 'none';
     if (relevant && search === this.#search) this.#show(search.text);
   }
@@ -107,7 +107,8 @@ class KeyBrowser {
     const done = this.#search.cursor === '0';
     const full = !done && size >= MAX_LISTED_KEYS;
     this.#more.hidden = done || full;
-    fill(this.#summary, plural(size, 'key'), inCluster() && ' on this node', !done && ' so far',
+    const place = session.hasStandalonePort ? ' in the cluster' : inCluster() && ' on this node';
+    fill(this.#summary, plural(size, 'key'), place, !done && ' so far',
       this.#search.skipped > 0 && `, ${count(this.#search.skipped)} more not readable`,
       full && '. Narrow the search to see others.');
     if (size === 0) fill(this.#list, empty('No keys found', !done && 'The scan has not reached the end yet.'));

@@ -1,6 +1,6 @@
 // The overview: problems, current figures, charts of the last hour and command statistics.
 
-import { call, inCluster, info, loadHistory, may } from './api.js';
+import { call, inCluster, info, loadHistory, may, session } from './api.js';
 import { byteAxis, Chart, logarithmicAxis } from './chart.js';
 import { h, refill } from './dom.js';
 import { bytes, compact, count, duration, micros, percent, plural } from './format.js';
@@ -40,13 +40,15 @@ const COLUMNS = [
 
 function open(page) {
   const [alerts, stats, server] = [h('div.stack'), h('div.stats'), h('div')];
+  const forwarding = session.hasStandalonePort && h('div');
   const charts = CHARTS.map((options) => new Chart(options));
   const commands = table(COLUMNS, { sortBy: 'Total time', limit: 7, whenEmpty: empty('No commands yet') });
   let samples = [];
   let period;
   const draw = () => charts.forEach((chart) => chart.update(samples, period.value * 1000));
   page.show(alerts, stats,
-    h('div.columns', charts.map((chart) => chart.element), card('Commands', commands.element), card('Server', server)));
+    h('div.columns', charts.map((chart) => chart.element), card('Commands', commands.element), card('Server', server),
+      forwarding && card('Standalone port', forwarding)));
 
   page.poll(5000, async () => {
     const [fields, history] = await Promise.all([info('all'), loadHistory()]);
@@ -59,6 +61,7 @@ function open(page) {
     refill(alerts, problems({ ...fields, ...cluster }).map((text) => h('p.notice.warn', text)));
     refill(stats, figures(fields, samples.at(-1)));
     refill(server, serverFacts(fields));
+    if (forwarding) refill(forwarding, forwardingFacts(fields));
     const percentiles = (row) => parseFields(fields[`latency_percentiles_usec_${row.id}`] ?? '');
     commands.update(infoRows(fields, /^cmdstat_(.+)/).map((row) => ({ ...row, ...percentiles(row) })));
     draw();
@@ -108,5 +111,17 @@ function serverFacts(fields) {
     ['Evicted keys', count(fields.evicted_keys)],
     ['Error replies', count(fields.total_error_replies)],
     ['Rejected connections', count(fields.rejected_connections)],
+  ]);
+}
+
+function forwardingFacts(fields) {
+  const requests = Number(fields.forwarded_requests);
+  return facts([
+    ['Forwarded requests', count(requests)],
+    ['Mean time', micros(requests > 0 ? fields.forwarded_requests_usec / requests : null)],
+    ['Interrupted', count(fields.forwarded_requests_interrupted)],
+    ['Failed', count(fields.forwarded_requests_failed)],
+    ['Memory for receipts', bytes(fields.forwarded_receipts_memory)],
+    ['Requests over several slots', count(fields.standalone_cross_slot_requests)],
   ]);
 }

@@ -6,7 +6,7 @@ import { CommandField } from './completion.js';
 import { confirmAction } from './dialog.js';
 import { fill, h } from './dom.js';
 import { explain, isError, printReply } from './replies.js';
-import { button, empty } from './widgets.js';
+import { button, empty, select } from './widgets.js';
 
 export const terminal = {
   id: 'terminal',
@@ -28,11 +28,14 @@ const RISKS = [
   [/^(failover|cluster (reset|forget|failover|flushslots|delslots|setslot))/, 'It changes which nodes serve the data.'],
   [/^(acl (deluser|load)|function (flush|delete)|script flush)\b/, 'It can remove users or code that clients need.'],
 ];
+const TARGETS = [['cluster', 'Whole cluster'], ['node', 'This node']];
 
-// The output is kept while other views are open.
+// The target and the output are kept while other views are open.
+let target = 'cluster';
 const output = h('div.output', { role: 'log', tabindex: 0, 'aria-label': 'Output' });
 const head = (command) => command.slice(0, 2).map((word) => display(word).toLowerCase()).join(' ');
-const promptText = () => `db${session.db}>`;
+const isWholeCluster = () => session.hasStandalonePort && target === 'cluster';
+const promptText = () => `${session.hasStandalonePort ? `${target} ` : ''}db${session.db}>`;
 const scrollToEnd = () => output.scrollTo(0, output.scrollHeight);
 
 function clear() {
@@ -51,7 +54,11 @@ function open(page) {
     clear();
   };
   if (!output.hasChildNodes()) clear();
-  page.actions(button('Clear output', clear));
+  const choose = (chosen) => {
+    target = chosen;
+    fill(prompt, promptText());
+  };
+  page.actions(session.hasStandalonePort && select('Run on', TARGETS, target, choose), button('Clear output', clear));
   const line = h('div.prompt', field.list, prompt, field.input);
   page.show(h('div.card.terminal', { onkeydown }, output, line, field.hint));
   scrollToEnd();
@@ -77,14 +84,20 @@ async function run(text) {
   const commands = text.split('\n').map(splitLine).filter((words) => words.length > 0);
   const heads = commands.map(head);
   rejectLostState(heads);
-  if (!(await confirmRisks(commands))) return h('p.muted', 'Cancelled.');
-  const replies = await pipeline(commands);
+  const wholeCluster = isWholeCluster();
+  if (!(await confirmRisks(commands, wholeCluster))) return h('p.muted', 'Cancelled.');
+  const replies = await pipeline(commands, { wholeCluster });
   const selected = commands.findLast((_, index) => /^select /.test(heads[index]) && replies[index]?.status === 'OK');
   if (selected) session.db = Number(selected[1]);
   return replies.map((reply, index) => [
     h(isError(reply) ? 'pre.error' : 'pre', printReply(reply, REPORT.test(heads[index]))),
-    isError(reply) && h('p.muted', explain(reply.error)),
+    isError(reply) && h('p.muted', advise(reply.error, wholeCluster)),
   ]);
+}
+
+function advise(error, wholeCluster) {
+  const needsNode = wholeCluster && error.includes('cluster support disabled');
+  return needsNode ? 'Choose “This node” above to run this command.' : explain(error);
 }
 
 /** Rejects input that would reply OK and then have no effect, because its connection closes. */
@@ -97,10 +110,11 @@ function rejectLostState(heads) {
   }
 }
 
-async function confirmRisks(commands) {
+async function confirmRisks(commands, wholeCluster) {
   for (const command of commands) {
     const effect = RISKS.find(([pattern]) => pattern.test(head(command)))?.[1];
-    const question = { title: 'Run this command?', subject: joinLine(command), effect, verb: 'Run' };
+    const title = wholeCluster ? 'Run this command on the whole cluster?' : 'Run this command?';
+    const question = { title, subject: joinLine(command), effect, verb: 'Run' };
     if (effect && !(await confirmAction(question))) return false;
   }
   return true;

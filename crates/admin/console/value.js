@@ -1,6 +1,6 @@
 // The panel that shows and changes one key.
 
-import { call, isReplica, may } from './api.js';
+import { callOnKeys as call, isReplica, may, session } from './api.js';
 import { display, hexDump, toBytes, toText } from './bytes.js';
 import { confirmAction, edit } from './dialog.js';
 import { fill, h } from './dom.js';
@@ -14,7 +14,7 @@ const MAX_JSON_BYTES = 2 * 1024 * 1024;
 const MAX_ROWS = 2000;
 const MAX_CELL_CHARACTERS = 500;
 
-const mayWrite = (...names) => may(...names) && !isReplica();
+const mayWrite = (...names) => may(...names) && (session.hasStandalonePort || !isReplica());
 const failure = (error) => h('div.padded', h('p.notice.warn', { role: 'alert' }, error.message));
 const preview = (text) => h('pre.value', { tabindex: 0, role: 'group', 'aria-label': 'Value' }, text);
 

@@ -8,6 +8,7 @@ import { databases } from './replies.js';
 
 const TOAST_MS = 6000;
 const MAX_LINK_CHARACTERS = 8192;
+const MAX_EMPTY_DATABASES = 256;
 let toastTimer;
 
 export const brand = () => h('div.brand', h('img', { src: 'console/icon.svg', alt: '' }), 'Holdfast');
@@ -71,11 +72,17 @@ export function searchField(label, oninput) {
   return h('input', { type: 'search', 'aria-label': label, placeholder: label, oninput, ...text });
 }
 
-/** Offers the databases that have keys. Returns null if there is nothing to choose. */
-export function databasePicker(change) {
-  const sizes = new Map([[0, 0], [session.db, 0], ...databases(session.server).map((db) => [+db.id, db.keys])]);
+/**
+ * Offers the databases that have keys. Returns null if there is nothing to choose. For the whole cluster, it also offers
+ * the first empty ones and shows no sizes, because INFO counts only this node's keys.
+ */
+export function databasePicker(change, { wholeCluster } = {}) {
+  const always = wholeCluster ? Array(Math.min(session.databases, MAX_EMPTY_DATABASES)).keys() : [0];
+  const used = databases(session.server).map((db) => [+db.id, db.keys]);
+  const sizes = new Map([...[...always, session.db].map((db) => [db, 0]), ...used]);
   if (sizes.size < 2 || !may('select', 'info')) return null;
-  const options = [...sizes].sort(([a], [b]) => a - b).map(([db, keys]) => [db, `db${db} · ${plural(keys, 'key')}`]);
+  const label = (db, keys) => (wholeCluster ? `db${db}` : `db${db} · ${plural(keys, 'key')}`);
+  const options = [...sizes].sort(([a], [b]) => a - b).map(([db, keys]) => [db, label(db, keys)]);
   return select('Database', options, session.db, (db) => {
     session.db = +db;
     change();

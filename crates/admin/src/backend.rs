@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use holdfast_acl::Account;
+use holdfast_base_net::bind::Service;
 
 use crate::row::InfoLine;
 
@@ -17,12 +18,21 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the reason why clients should not be sent to this server, or `None` if it is ready. Never blocks.
     fn unready_reason(&self) -> Option<String>;
 
-    /// Opens a client connection that is logged in as `account`. The server reports the addresses in `peer` as this
-    /// client's addresses. The returned socket is non-blocking.
+    /// Returns the reason why clients should not be sent to the standalone port, or `None` if this node can forward their
+    /// requests. Never blocks.
+    fn standalone_unready_reason(&self) -> Option<String>;
+
+    /// Opens a client connection to `service` that is logged in as `account`. The server reports the addresses in `peer`
+    /// as this client's addresses. The returned socket is non-blocking.
     ///
     /// # Errors
     /// Returns an error if the server cannot accept another client.
-    fn connect(self: Arc<Self>, peer: HttpPeer, account: Arc<Account>) -> io::Result<UnixStream>;
+    fn connect(
+        self: Arc<Self>,
+        peer: HttpPeer,
+        account: Arc<Account>,
+        service: Service,
+    ) -> io::Result<UnixStream>;
 }
 
 /// The addresses of an HTTP connection.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_acl::Account;
+use holdfast_base_net::bind::Service;
 use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_engine::registry::Registry;
@@ -32,6 +33,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs a limited number of batches at a time.
 pub struct BatchRunner {
     backend: Arc<dyn AdminBackend>,
+    has_standalone_port: bool,
     permits: Arc<Semaphore>,
 }
 
@@ -39,6 +41,9 @@ pub struct BatchRunner {
 struct BatchRequest {
     #[serde(default)]
     db: u32,
+    /// True to run the commands as on the standalone port.
+    #[serde(default)]
+    whole_cluster: bool,
     commands: Vec<Vec<JsonArgument>>,
 }
 
@@ -76,9 +81,10 @@ impl AsRef<[u8]> for BatchResponse {
 }
 
 impl BatchRunner {
-    pub fn new(backend: Arc<dyn AdminBackend>) -> Self {
+    pub fn new(backend: Arc<dyn AdminBackend>, has_standalone_port: bool) -> Self {
         Self {
             backend,
+            has_standalone_port,
             permits: Arc::new(Semaphore::new(MAX_RUNNING_BATCHES)),
         }
     }
@@ -90,9 +96,15 @@ impl BatchRunner {
                 "Too many console commands are running. Try again later.",
             ));
         };
-        let batch = EncodedBatch::new(read_json(body, MAX_REQUEST_BYTES).await?)?;
+        let request: BatchRequest = read_json(body, MAX_REQUEST_BYTES).await?;
+        let service = match (request.whole_cluster, self.has_standalone_port) {
+            (false, _) => Service::Node,
+            (true, true) => Service::Standalone,
+            (true, false) => return Err(HttpError::bad_request("This server has no standalone port.")),
+        };
+        let batch = EncodedBatch::new(request)?;
         let stream = Arc::clone(&self.backend)
-            .connect(peer, account)
+            .connect(peer, account, service)
             .and_then(UnixStream::from_std)
             .map_err(|error| HttpError::unavailable(format!("Cannot open a client connection: {error}")))?;
         let json = timeout(RUN_TIMEOUT, batch.run(stream)).await.map_err(|_| {

@@ -58,7 +58,7 @@ impl AdminService {
     pub fn new(engine: Arc<Engine>, backend: Arc<dyn AdminBackend>) -> Self {
         Self {
             auth: HttpAuth::new(Arc::clone(&engine)),
-            batches: BatchRunner::new(Arc::clone(&backend)),
+            batches: BatchRunner::new(Arc::clone(&backend), engine.config.has_standalone_port()),
             metrics: MetricsCache::default(),
             history: LoadHistory::default(),
             engine,
@@ -93,7 +93,10 @@ impl AdminService {
         let route = (head.method.as_str(), head.uri.path());
         match route {
             ("GET" | "HEAD", "/livez") => return Ok(respond_text("ok")),
-            ("GET" | "HEAD", "/readyz") => return self.readiness(),
+            ("GET" | "HEAD", "/readyz") => return readiness(self.backend.unready_reason()),
+            ("GET" | "HEAD", "/readyz/standalone") => {
+                return readiness(self.backend.standalone_unready_reason());
+            }
             _ => self.check_origin(head)?,
         }
         let token = session_token(&head.headers);
@@ -110,7 +113,7 @@ impl AdminService {
                 self.auth.require_info(peer, &user()?.account)?;
                 Ok(respond_json(&self.history.to_json()))
             }
-            ("GET", "/api/session") => Ok(describe_session(&user()?)),
+            ("GET", "/api/session") => Ok(describe_session(&self.engine, &user()?)),
             ("POST", "/api/login") => self.log_in(head, body, peer).await,
             ("POST", "/api/logout") => {
                 self.auth.log_out(token.unwrap_or_default());
@@ -120,13 +123,6 @@ impl AdminService {
             ("GET" | "HEAD", "/") => assets::serve("index.html"),
             ("GET" | "HEAD", path) => assets::serve(path.strip_prefix("/console/").unwrap_or_default()),
             _ => Err(HttpError::not_found()),
-        }
-    }
-
-    fn readiness(&self) -> HttpResult {
-        match self.backend.unready_reason() {
-            Some(reason) => Err(HttpError::unavailable(reason)),
-            None => Ok(respond_text("ok")),
         }
     }
 
@@ -144,7 +140,7 @@ impl AdminService {
         self.auth
             .log_out(session_token(&head.headers).unwrap_or_default());
         let user = self.auth.identify(peer, Some(&token), None)?;
-        Ok(self.with_cookie(describe_session(&user), head, Some(&token)))
+        Ok(self.with_cookie(describe_session(&self.engine, &user), head, Some(&token)))
     }
 
     fn error_response(&self, head: &Parts, error: &HttpError) -> HttpResponse {
@@ -187,6 +183,13 @@ impl AdminService {
     }
 }
 
+fn readiness(unready_reason: Option<String>) -> HttpResult {
+    match unready_reason {
+        Some(reason) => Err(HttpError::unavailable(reason)),
+        None => Ok(respond_text("ok")),
+    }
+}
+
 fn is_api(head: &Parts) -> bool {
     head.uri.path().starts_with("/api/")
 }
@@ -210,8 +213,8 @@ fn session_token(headers: &HeaderMap) -> Option<&str> {
     })
 }
 
-/// Responds with the user's name and the commands that the user may run.
-fn describe_session(user: &HttpUser) -> HttpResponse {
+/// Responds with the user's name, the commands that the user may run, and what the server offers.
+fn describe_session(engine: &Engine, user: &HttpUser) -> HttpResponse {
     let rules = user.account.user();
     let commands: Vec<_> = Registry::get()
         .offered()
@@ -222,5 +225,7 @@ fn describe_session(user: &HttpUser) -> HttpResponse {
         "user": String::from_utf8_lossy(user.account.name()),
         "can_log_out": user.has_session,
         "commands": commands,
+        "has_standalone_port": engine.config.has_standalone_port(),
+        "databases": engine.keyspace.databases(),
     }))
 }

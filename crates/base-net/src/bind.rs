@@ -13,21 +13,53 @@ use socket2::{Domain, Protocol, Socket, Type};
 pub struct Listening {
     /// The socket.
     pub socket: std::net::TcpListener,
-    /// True if clients on this socket use TLS.
-    pub tls: bool,
+    /// How clients on this socket are served.
+    pub kind: PortKind,
 }
 
-/// Binds every `bind` address on `port` and `tls-port`. An address prefixed with `-` is skipped if it is unavailable.
+/// How the clients of a port are served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PortKind {
+    /// True if the clients use TLS.
+    pub tls: bool,
+    /// What the server is to the clients.
+    pub service: Service,
+}
+
+/// What a server is to the clients of a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// This node, in the mode that it runs in (`port` and `tls-port`).
+    Node,
+    /// The whole cluster, acting as one standalone server (`standalone-port` and `standalone-tls-port`).
+    Standalone,
+    /// A sentinel that monitors that standalone server (`sentinel-port` and `sentinel-tls-port`).
+    Sentinel,
+}
+
+/// Returns the configured client ports.
+pub fn client_ports(config: &Config) -> impl Iterator<Item = (u16, PortKind)> {
+    let ports = [
+        (config.port(), false, Service::Node),
+        (config.tls_port(), true, Service::Node),
+        (config.standalone_port(), false, Service::Standalone),
+        (config.standalone_tls_port(), true, Service::Standalone),
+        (config.sentinel_port(), false, Service::Sentinel),
+        (config.sentinel_tls_port(), true, Service::Sentinel),
+    ];
+    let ports = ports.into_iter().filter(|(port, ..)| *port != 0);
+    ports.map(|(port, tls, service)| (port, PortKind { tls, service }))
+}
+
+/// Binds every `bind` address on each client port. An address prefixed with `-` is skipped if it is unavailable.
 ///
 /// # Errors
 /// Returns an error that includes the address that could not be bound.
 pub fn bind_tcp(config: &Config) -> io::Result<Vec<Listening>> {
     let mut listeners = Vec::new();
-    for (port, tls) in [(config.port(), false), (config.tls_port(), true)] {
-        if port != 0 {
-            let sockets = bind_port(config, port)?;
-            listeners.extend(sockets.into_iter().map(|socket| Listening { socket, tls }));
-        }
+    for (port, kind) in client_ports(config) {
+        let sockets = bind_port(config, port)?;
+        listeners.extend(sockets.into_iter().map(|socket| Listening { socket, kind }));
     }
     Ok(listeners)
 }
@@ -93,7 +125,7 @@ fn bind_each(
 /// Returns `true` if this server accepts clients on the given local address. Comparing only the port is not enough,
 /// because another server may use the same port on a different address.
 pub fn is_own(config: &Config, address: SocketAddr) -> bool {
-    [config.port(), config.tls_port()].contains(&address.port())
+    client_ports(config).any(|(port, _)| port == address.port())
         && config.bind().iter().any(|(host, _)| match &host[..] {
             "*" | "0.0.0.0" => address.is_ipv4(),
             "::*" | "::" => address.is_ipv6(),

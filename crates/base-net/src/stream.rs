@@ -19,7 +19,14 @@ pub enum ClientStream {
     Tls(Box<TlsStream<TcpStream>>),
     /// Over a unix socket.
     Unix(UnixStream),
+    /// Over a link from the node that the client is connected to.
+    Forwarded(Box<dyn ByteStream>),
 }
+
+/// A stream of bytes in both directions.
+pub trait ByteStream: AsyncRead + AsyncWrite + std::fmt::Debug + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + std::fmt::Debug + Send + Sync + Unpin> ByteStream for T {}
 
 impl ClientStream {
     /// Forwards to [`AsyncRead::poll_read`].
@@ -28,6 +35,7 @@ impl ClientStream {
             Self::Tcp(s) => Pin::new(s).poll_read(cx, buf),
             Self::Tls(s) => Pin::new(s).poll_read(cx, buf),
             Self::Unix(s) => Pin::new(s).poll_read(cx, buf),
+            Self::Forwarded(s) => Pin::new(s).poll_read(cx, buf),
         }
     }
 
@@ -37,6 +45,7 @@ impl ClientStream {
             Self::Tcp(s) => poll_read_buf(Pin::new(s), cx, buf),
             Self::Tls(s) => poll_read_buf(Pin::new(s), cx, buf),
             Self::Unix(s) => poll_read_buf(Pin::new(s), cx, buf),
+            Self::Forwarded(s) => poll_read_buf(Pin::new(s), cx, buf),
         }
     }
 
@@ -46,6 +55,7 @@ impl ClientStream {
             Self::Tcp(s) => Pin::new(s).poll_write(cx, buf),
             Self::Tls(s) => Pin::new(s).poll_write(cx, buf),
             Self::Unix(s) => Pin::new(s).poll_write(cx, buf),
+            Self::Forwarded(s) => Pin::new(s).poll_write(cx, buf),
         }
     }
 
@@ -59,10 +69,11 @@ impl ClientStream {
             Self::Tcp(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Self::Tls(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Self::Unix(s) => Pin::new(s).poll_write_vectored(cx, bufs),
+            Self::Forwarded(s) => Pin::new(s).poll_write_vectored(cx, bufs),
         }
     }
 
-    /// Sets `TCP_NODELAY`. Does nothing on a Unix socket.
+    /// Sets `TCP_NODELAY`. Does nothing on other transports than TCP.
     ///
     /// # Errors
     /// Returns the operating system's error.
@@ -70,14 +81,14 @@ impl ClientStream {
         match self {
             Self::Tcp(s) => s.set_nodelay(on),
             Self::Tls(s) => s.get_ref().0.set_nodelay(on),
-            Self::Unix(_) => Ok(()),
+            Self::Unix(_) | Self::Forwarded(_) => Ok(()),
         }
     }
 
     /// Flushes buffered data. Only TLS streams have a buffer.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Tcp(_) | Self::Unix(_) => Poll::Ready(Ok(())),
+            Self::Tcp(_) | Self::Unix(_) | Self::Forwarded(_) => Poll::Ready(Ok(())),
             Self::Tls(s) => Pin::new(s).poll_flush(cx),
         }
     }

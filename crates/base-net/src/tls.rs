@@ -157,7 +157,7 @@ impl PreparedTls {
         // change.
         let fingerprint = reload::fingerprint(config);
         let outgoing = config.tls_replication() || config.tls_cluster();
-        let made = if config.tls_port() == 0 && !config.admin_tls() && !outgoing {
+        let made = if !config.has_tls_port() && !config.admin_tls() && !outgoing {
             TlsConfigs::default()
         } else {
             make(config, outgoing)?
@@ -176,7 +176,7 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     let versions = versions(&config.tls_protocols())?;
     let auth = config.tls_auth_clients();
     let verifier = Arc::new(verifier(config, &provider)?);
-    let verifies_clients = config.tls_port() != 0 && auth != TlsAuthClients::No;
+    let verifies_clients = config.has_tls_port() && auth != TlsAuthClients::No;
     if verifier.is_empty() && (outgoing || verifies_clients) {
         return Err(TlsError::Missing(
             "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or \

@@ -8,7 +8,7 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use crate::memory;
 
@@ -17,6 +17,9 @@ pub const MIN_SHARE_BYTES: u64 = 1 << 20;
 
 /// The sum of all charges, in bytes.
 static CHARGED: AtomicU64 = AtomicU64::new(0);
+
+/// The buffers and statistics of all threads. They need no budget, because each has a maximum size.
+static THREADS: LazyLock<MemoryPool> = LazyLock::new(MemoryPool::default);
 
 /// A group of charges that share one budget. Clones refer to the same group.
 #[derive(Clone, Debug, Default)]
@@ -75,6 +78,16 @@ impl MemoryPool {
 }
 
 impl MemoryCharge {
+    /// Returns a charge for `bytes` of a thread's buffers or statistics. The calling thread must have allocated them.
+    ///
+    /// Unlike [`Self::set`], this does not publish the thread's usage. In the middle of a batch, that would include an
+    /// unsent reply, which must not evict keys.
+    pub fn for_thread(bytes: usize) -> Self {
+        let mut charge = THREADS.charge();
+        charge.add(bytes as u64);
+        charge
+    }
+
     /// Returns the charged bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -84,17 +97,21 @@ impl MemoryCharge {
     pub fn set(&mut self, bytes: u64) {
         // Eviction compares the usage minus the charges with `maxmemory`. This order ensures that the difference is
         // never too high, not even briefly.
-        let before = std::mem::replace(&mut self.bytes, bytes);
-        let (added, removed) = (bytes.saturating_sub(before), before.saturating_sub(bytes));
-        for total in [&CHARGED, &*self.pool.0] {
-            total.fetch_add(added, Ordering::SeqCst);
-        }
-        memory::note_charge(added as i64);
+        self.add(bytes.saturating_sub(self.bytes));
         memory::publish();
+        let removed = std::mem::replace(&mut self.bytes, bytes) - bytes;
         for total in [&CHARGED, &*self.pool.0] {
             total.fetch_sub(removed, Ordering::SeqCst);
         }
         memory::note_charge(-(removed as i64));
+    }
+
+    fn add(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        for total in [&CHARGED, &*self.pool.0] {
+            total.fetch_add(bytes, Ordering::SeqCst);
+        }
+        memory::note_charge(bytes as i64);
     }
 }
 
@@ -149,6 +166,11 @@ pub fn fair_share(total: u64, others: u64) -> u64 {
 /// Returns the sum of all charges, in bytes.
 pub fn charged() -> u64 {
     CHARGED.load(Ordering::SeqCst)
+}
+
+/// Returns the part of [`charged`] that is due to [`MemoryCharge::for_thread`], in bytes.
+pub fn charged_for_threads() -> u64 {
+    THREADS.bytes()
 }
 
 /// Returns the limit of which budgets are a fraction, in bytes: the lower of `maxmemory` and [`process_limit`]. A

@@ -13,6 +13,7 @@ use holdfast_persistence_files::aof::{
 };
 use holdfast_persistence_files::encryption::{DecryptError, EncryptedFs};
 use holdfast_persistence_files::fs::Fs;
+use holdfast_rdb::file::{MAGIC_BYTES, is_snapshot};
 
 use crate::check_rdb::{self, Checked};
 use crate::cli::CheckAof;
@@ -201,13 +202,13 @@ impl Check<'_> {
     /// Returns the offset at which commands start, after any RDB preamble. Returns `None` if the preamble is corrupt.
     fn preamble(&mut self, path: &Path, len: u64) -> Result<Option<u64>, String> {
         let mut magic = Vec::new();
-        match self.open(path)?.take(6).read_to_end(&mut magic) {
+        match self.open(path)?.take(MAGIC_BYTES).read_to_end(&mut magic) {
             Ok(_) => {}
             // Ignore a truncated file here. It is reported later, when the commands are read.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => return Err(at(path)(error)),
         }
-        if !magic.starts_with(b"REDIS") && !magic.starts_with(b"VALKEY") {
+        if !is_snapshot(&magic) {
             return Ok(Some(0));
         }
         let file = self.open(path)?;

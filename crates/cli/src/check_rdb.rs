@@ -38,7 +38,7 @@ pub fn run(options: &CheckRdb, out: &mut dyn Write) -> Result<bool, String> {
 pub enum Checked {
     /// The RDB is valid.
     Whole {
-        /// End offset of the RDB.
+        /// End offset of the RDB in the file.
         end: u64,
         /// True if the input has more bytes after the end of the RDB.
         rest: bool,
@@ -61,6 +61,13 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
         Ok(reader) => reader,
         Err(error) => return damaged(out, 0, 0, &error.to_string(), &Summary::default()),
     };
+    if let Some(codec) = reader.codec() {
+        let name = codec.name();
+        writeln!(
+            out,
+            "[info] compressed with {name}; offsets and sizes refer to the decompressed data"
+        )?;
+    }
     let (mut summary, mut progress) = (Summary::default(), ProgressReporter::new(len));
     let (mut database, mut last_aux) = (None, None);
     loop {
@@ -93,11 +100,11 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
                     writeln!(out, "[offset {before}] Selecting DB ID {}", record.db)?;
                 }
                 summary.add(&record, offset - before, now_ms);
-                progress.at(offset, summary.keys, "keys");
+                progress.at(reader.stored_offset(), summary.keys, "keys");
             }
         }
     }
-    let end = reader.offset();
+    let (end, stored_end) = (reader.offset(), reader.stored_offset());
     let rest = match reader.is_at_end() {
         Ok(at_end) => !at_end,
         Err(error) => return damaged(out, end, end, &error.to_string(), &summary),
@@ -113,7 +120,10 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
     writeln!(out, "[offset {end}] \\o/ RDB looks OK! \\o/")?;
     write_counts(out, &summary)?;
     summary.write(out)?;
-    Ok(Checked::Whole { end, rest })
+    Ok(Checked::Whole {
+        end: stored_end,
+        rest,
+    })
 }
 
 /// Reports corruption at `offset`, inside the item that starts at `begin`.

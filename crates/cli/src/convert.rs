@@ -229,7 +229,7 @@ fn transfer(
     let mut reader = DecryptReader::new(whole, keys, AllowedEnd::AnyBlock)?;
     pump(&mut reader)?;
     let ended = reader.has_ended();
-    if !ended && (first.starts_with(b"REDIS") || first.starts_with(b"VALKEY")) {
+    if !ended && holdfast_rdb::file::is_snapshot(&first) {
         return Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,
             "the encrypted snapshot is cut off: its end is missing",

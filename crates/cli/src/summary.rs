@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::io::{self, Write};
 
 use holdfast_rdb::file::RdbRecord;
-use holdfast_storage::value::ValueRef;
+use holdfast_storage::value::{Kind, ValueRef};
 
 /// Number of largest keys to list.
 const MAX_LISTED_KEYS: usize = 10;
@@ -137,14 +137,10 @@ impl Summary {
 
 /// Returns the number of elements in a collection, or 1 for a string.
 fn elements(value: ValueRef<'_>) -> u64 {
-    let elements = match value {
-        ValueRef::Int(_) | ValueRef::Str { .. } | ValueRef::Heap(_) => 1,
-        ValueRef::List(list) => list.len(),
-        ValueRef::Set(set) => set.len(),
-        ValueRef::Hash(hash) => hash.len(),
-        ValueRef::Zset(zset) => zset.len(),
-        ValueRef::Stream(stream) => stream.len() as usize,
-        ValueRef::Extension(value) => value.elements(),
+    let elements = if value.kind() == Kind::String {
+        1
+    } else {
+        value.length()
     };
     elements as u64
 }

@@ -49,6 +49,14 @@ pub struct Endpoint {
     /// the node is shutting down
     #[prost(bool, tag = "14")]
     pub stopping: bool,
+    #[prost(uint32, tag = "15")]
+    pub standalone_port: u32,
+    #[prost(uint32, tag = "16")]
+    pub standalone_tls_port: u32,
+    #[prost(uint32, tag = "17")]
+    pub sentinel_port: u32,
+    #[prost(uint32, tag = "18")]
+    pub sentinel_tls_port: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Envelope {

@@ -93,6 +93,10 @@ pub(crate) fn encode_endpoint(endpoint: &Endpoint) -> proto::Endpoint {
         client_ipv6: text(endpoint.client_ipv6),
         client_port: endpoint.client_port.into(),
         client_tls_port: endpoint.client_tls_port.into(),
+        standalone_port: endpoint.standalone_port.into(),
+        standalone_tls_port: endpoint.standalone_tls_port.into(),
+        sentinel_port: endpoint.sentinel_port.into(),
+        sentinel_tls_port: endpoint.sentinel_tls_port.into(),
         zone: endpoint.placement.zone.clone(),
         host_id: endpoint.placement.host_id.clone(),
         voting: match endpoint.placement.voting {
@@ -122,6 +126,10 @@ pub(crate) fn decode_endpoint(message: Option<&proto::Endpoint>) -> Result<Endpo
         client_ipv6: optional(&message.client_ipv6, ip_address)?,
         client_port: port(message.client_port)?,
         client_tls_port: port(message.client_tls_port)?,
+        standalone_port: port(message.standalone_port)?,
+        standalone_tls_port: port(message.standalone_tls_port)?,
+        sentinel_port: port(message.sentinel_port)?,
+        sentinel_tls_port: port(message.sentinel_tls_port)?,
         placement: Placement {
             zone: message.zone.clone(),
             host_id: message.host_id.clone(),

@@ -8,7 +8,8 @@
 //! accept.rs   connection admission           notices.rs rate limiting of log messages
 //! preauth.rs  limits before authentication   publish.rs pub/sub between nodes
 //! calls.rs    requests to other nodes        answer.rs  requests from other nodes
-//! anonymous.rs  TLS without certificates
+//! send_queue.rs the messages that wait for one peer
+//! anonymous.rs  TLS without certificates     links.rs   connections for forwarded requests
 //! chunks.rs   the parts of a large request or response
 //! ```
 //!
@@ -39,10 +40,12 @@ mod chunks;
 mod connect;
 mod driver;
 mod handle;
+mod links;
 mod notices;
 mod peers;
 mod preauth;
 mod publish;
+mod send_queue;
 mod writer;
 
 use std::net::TcpListener;
@@ -58,10 +61,11 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use anonymous::{AnonymousTls, UnverifiedServer};
 pub use answer::Answerer;
-pub use auth::{BusAccess, BusTls, Security};
+pub use auth::{Admitted, BusAccess, BusTls, Security};
 pub use calls::{BusCallError, BusCalls};
 pub use chunks::MAX_CALL_BYTES;
 pub use handle::{ClusterHandle, MeetError, Peer};
+pub use links::{BusLinks, LinkAcceptor};
 pub use publish::Published;
 
 use crate::engine::{ConsensusConfig, ConsensusEngine, ConsensusEvent, Founding};
@@ -153,6 +157,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     let (writer, log_thread) = writer::start(Box::new(store), written, Arc::clone(&shared))?;
     let publisher = publish::start(options.security.clone(), Arc::clone(&shared), options.publishers);
     let calls = BusCalls::new(options.security.clone(), Arc::clone(&shared));
+    let links = BusLinks::new(options.security.clone());
     let (ready, ready_receiver) = oneshot::channel();
     let (stop, stopped) = oneshot::channel();
     let driver = driver::Driver {
@@ -175,6 +180,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         inputs: inputs.clone(),
         published: publish::receive(options.published)?,
         calls: calls.answering(),
+        links: links.clone(),
     };
     let thread = holdfast_base_threads::spawn("cluster", move || {
         driver::run(driver, bus, output, stopped, ready)
@@ -186,6 +192,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
             shared,
             publisher,
             calls,
+            links,
             stop,
             vec![thread, log_thread],
         )),

@@ -14,13 +14,15 @@ pub enum Feature {
     DefinitionPatches,
     /// Index definitions with PUNCTUATION, MINSTEMSIZE, or the language Japanese, Korean or Thai.
     TextOptions,
+    /// Forwarding links, and receipts in the replication log.
+    Forwarding,
 }
 
 impl Feature {
     /// Returns the lowest feature level that has this feature.
     pub const fn level(self) -> u32 {
         match self {
-            Self::Arrays | Self::DefinitionPatches | Self::TextOptions => 2,
+            Self::Arrays | Self::DefinitionPatches | Self::TextOptions | Self::Forwarding => 2,
         }
     }
 }

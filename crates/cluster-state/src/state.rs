@@ -271,6 +271,12 @@ impl ClusterState {
         self.feature_level >= feature.level()
     }
 
+    /// Returns `true` if any member has a standalone port.
+    pub fn has_standalone_port(&self) -> bool {
+        let mut endpoints = self.nodes.values().map(|node| &node.endpoint);
+        endpoints.any(|endpoint| endpoint.standalone_port != 0 || endpoint.standalone_tls_port != 0)
+    }
+
     /// Iterates over the voters.
     pub fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.voter)

@@ -99,6 +99,11 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
             "I have keys for {others} slots that are assigned to other nodes. Setting them to importing state."
         );
     }
+    // The keys come from a standalone server, whose clients may use any slot.
+    let is_new = view.state.nodes.len() == 1 && view.state.assigned() == 0;
+    if is_new && !free.is_empty() && cluster.engine.config.has_standalone_port() {
+        free = (0..SLOTS).collect();
+    }
     if !free.is_empty() {
         tracing::warn!(
             "I have keys for {} unassigned slots. Taking responsibility for them.",

@@ -13,7 +13,8 @@ use holdfast_cluster_consensus::engine::{
     self, ConsensusEvent, ConsensusLimits, DataPlaneReport, Founding, ProposeError,
 };
 use holdfast_cluster_consensus::runtime::{
-    self, AnonymousTls, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
+    self, AnonymousTls, BusCalls, BusLinks, ClusterHandle, Published, RuntimeOptions, RuntimeStartError,
+    Security,
 };
 use holdfast_cluster_consensus::storage::StoreError;
 use holdfast_cluster_state::state::{
@@ -36,9 +37,14 @@ const SNAPSHOT_INTERVAL_ENTRIES: u64 = 10_000;
 /// The reason that a node gives for `cluster_state:fail` while its disk keeps it from applying committed entries.
 const STALE_VIEW: &str = "this node cannot write its cluster-config-file, so it does not know the current slot owners. Check its disk";
 
+const NEEDS_ONE_SHARD: &str = "Clients of the standalone port may use several slots per request, which works only with \
+    one shard. Check standalone_cross_slot_requests in INFO on each node, and run CONFIG SET standalone-cross-slot no \
+    before you move slots";
+
 /// The Raft-based control plane.
 #[derive(Debug)]
 pub struct RaftControlPlane {
+    engine: Weak<Engine>,
     handle: Arc<ClusterHandle>,
     feature_level: u32,
     started: Instant,
@@ -96,15 +102,39 @@ impl RaftControlPlane {
         let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
         tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);
         Ok(Self {
+            engine: Arc::downgrade(engine),
             handle: Arc::new(handle),
             feature_level,
             started: Instant::now(),
         })
     }
 
-    /// Returns the handle for requests to and from other nodes.
-    pub fn calls(&self) -> BusCalls {
-        self.handle.calls().clone()
+    /// Returns the handles for requests and for links to and from other nodes.
+    pub fn bus(&self) -> (BusCalls, BusLinks) {
+        (self.handle.calls().clone(), self.handle.links().clone())
+    }
+
+    /// Returns `true` if `entry` would give a second node group slots, while clients may rely on there being one.
+    fn breaks_standalone_clients(&self, entry: &ClusterEntry) -> bool {
+        let moves_slots = matches!(
+            entry,
+            ClusterEntry::MigrationBegin { .. }
+                | ClusterEntry::MoveSlots { .. }
+                | ClusterEntry::TakeSlots { .. }
+                | ClusterEntry::MarkMigrating { to: Some(_), .. }
+                | ClusterEntry::MarkImporting {
+                    importer: Some(_),
+                    ..
+                }
+        );
+        let view = self.handle.view().get();
+        moves_slots
+            && view.state.has_standalone_port()
+            && view.has_one_owner()
+            && self
+                .engine
+                .upgrade()
+                .is_some_and(|engine| engine.config.standalone_cross_slot())
     }
 }
 
@@ -228,6 +258,9 @@ impl ControlPlane for RaftControlPlane {
 
 impl ClusterControl for RaftControlPlane {
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
+        if self.breaks_standalone_clients(&entry) {
+            return Box::pin(async { Err(PlaneError::Failed(NEEDS_ONE_SHARD.to_owned())) });
+        }
         let handle = Arc::clone(&self.handle);
         Box::pin(async move { handle.propose(entry).await.map_err(plane_error) })
     }
@@ -306,7 +339,7 @@ impl ClusterControl for RaftControlPlane {
                         node: *node,
                         inbound,
                         created_ms: created as i64,
-                        queued: if inbound { 0 } else { peer.queued },
+                        queued_bytes: if inbound { 0 } else { peer.queued_bytes },
                     });
                 }
             };
@@ -318,7 +351,7 @@ impl ClusterControl for RaftControlPlane {
 
     fn group(&self) -> GroupStatus {
         let status = self.handle.status();
-        let [sent, received, ..] = self.handle.traffic();
+        let [sent, received, dropped, _] = self.handle.traffic();
         GroupStatus {
             role: status.role,
             leader: status.leader,
@@ -332,6 +365,8 @@ impl ClusterControl for RaftControlPlane {
                 Some(why) => Some(why.to_string()),
                 None => status.is_stale.then(|| STALE_VIEW.to_owned()),
             },
+            queued_bytes: self.handle.queued_bytes(),
+            dropped,
             sent,
             received,
         }

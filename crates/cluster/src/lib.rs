@@ -86,7 +86,7 @@ pub struct Cluster {
     /// The handle for waiting until the current view is in effect.
     pub view_owner: ViewHandle,
     /// Notified after a new view has been applied.
-    view_changed: Notifier,
+    pub view_changed: Arc<Notifier>,
     /// True if keys may remain in slots that this node no longer owns.
     has_strays: AtomicBool,
     /// Slots that this node no longer owns, but for which it may still store keys.
@@ -170,7 +170,7 @@ impl Cluster {
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),
             view_owner,
-            view_changed: Notifier::default(),
+            view_changed: Arc::default(),
             has_strays: AtomicBool::new(false),
             lost: Mutex::default(),
             stray_keys: Mutex::default(),

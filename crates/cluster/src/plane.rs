@@ -59,8 +59,8 @@ pub struct BusLink {
     pub inbound: bool,
     /// Creation time, in Unix ms.
     pub created_ms: i64,
-    /// Number of messages queued for sending.
-    pub queued: usize,
+    /// Size of the messages queued for sending.
+    pub queued_bytes: usize,
 }
 
 /// The status of the Raft group.
@@ -85,6 +85,10 @@ pub struct GroupStatus {
     pub is_confirmed: bool,
     /// The reason why this node's view no longer follows the cluster, if a fault of this node is the cause.
     pub fault: Option<String>,
+    /// Size of the messages that wait to be sent on the bus.
+    pub queued_bytes: usize,
+    /// Messages that the bus dropped instead of sending them.
+    pub dropped: u64,
     /// Messages sent on the bus.
     pub sent: u64,
     /// Messages received on the bus.

@@ -213,7 +213,9 @@ fn redirect_waiters_with(cluster: &Cluster, mut all: Option<&mut Locked<'_>>) {
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
     let is_ok = !rules.down || rules.wait;
     for waiter in blocking::waiting_for_keys(&cluster.engine.clients) {
-        if let Some(text) = redirection(&cluster.engine.config, &view, is_ok, &waiter) {
+        if let Some(text) = redirection(&cluster.engine.config, &view, is_ok, &waiter)
+            && !blocking::refuse(&cluster.engine, all.as_deref_mut(), &waiter)
+        {
             let mut reply = holdfast_resp::Reply::new(Vec::new(), waiter.proto);
             reply.error(&text);
             cluster
@@ -317,7 +319,7 @@ fn fail_waiters_if_down(cluster: &Cluster) {
     if view.is_primary() && !cluster.routing.is_up(&cluster.engine.config, &view) {
         // Disconnect the clients whose writes are still waiting for replicas. Another node may be the primary now, so
         // this node cannot tell whether those writes will survive.
-        cluster.engine.gate.disconnect_waiting();
+        cluster.engine.gate.disconnect_waiting(false);
     }
 }
 
@@ -342,6 +344,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let caller = Caller {
         db: 0,
         may_block: false,
+        may_wait_for_disk: false,
         no_touch: true,
         known: &[],
     };

@@ -19,16 +19,15 @@ mod messages;
 mod moves;
 
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
-use bytes::Bytes;
 use holdfast_cluster_consensus::runtime::BusCalls;
 use holdfast_cluster_state::SLOTS;
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_search::{
-    CatalogEdit, ChangeOutcome, ClusterFuture, ExcludedSlots, SearchCluster, SearchService,
+    AskTerms, CatalogEdit, ChangeOutcome, ClusterFuture, ExcludedSlots, NodeResults, SearchCluster,
+    SearchService,
 };
 use tokio::sync::Semaphore;
 
@@ -98,7 +97,7 @@ impl SearchNode {
     /// Returns `true` while queries on this node would wait or fail because an index is being rebuilt.
     pub(crate) fn is_indexing(&self) -> bool {
         let catalog = self.search.catalog();
-        catalog.indexes().any(|index| index.check_complete().is_err())
+        catalog.indexes().any(|index| index.is_rebuilding())
     }
 }
 
@@ -110,10 +109,14 @@ impl SearchCluster for SearchNode {
     fn ask_primaries(
         self: Arc<Self>,
         request: Vec<u8>,
-        deadline: Option<Instant>,
+        terms: AskTerms,
         client: Option<Arc<Client>>,
-    ) -> ClusterFuture<Vec<Bytes>> {
-        Box::pin(async move { self.ask(request, deadline, client).await })
+    ) -> ClusterFuture<NodeResults> {
+        Box::pin(async move { self.ask(request, terms, client).await })
+    }
+
+    fn ask_replicas(self: Arc<Self>, request: Vec<u8>, terms: AskTerms) -> ClusterFuture<NodeResults> {
+        Box::pin(async move { self.inspect_replicas(&request, terms).await })
     }
 
     fn has_definitions(&self) -> bool {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_consensus::engine::ConsensusEvent;
+use holdfast_cluster_consensus::runtime::BusLinks;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::routing::failover_time;
@@ -22,11 +23,15 @@ use crate::plane::ClusterControl;
 /// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts cluster mode if it is enabled. Must be called before the server's threads start.
+/// Starts cluster mode if it is enabled. Must be called before the server's threads start. Also returns the bus's
+/// handle for forwarding links.
 ///
 /// # Errors
 /// Returns a message for the operator.
-pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Result<Arc<Cluster>, String> {
+pub fn start(
+    replication: &Arc<Replication>,
+    search: &Arc<SearchService>,
+) -> Result<(Arc<Cluster>, BusLinks), String> {
     let engine = &replication.engine;
     if engine.config.cluster_bus_port().is_none() {
         return Err(format!(
@@ -71,7 +76,7 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
                     conversion.undo(&path);
                 }
             })?;
-    let calls = plane.calls();
+    let (calls, links) = plane.bus();
     let cluster = attach(replication, Box::new(plane), manual_failover, &mut owner);
     // The bus admits peers only from here on, because `attach` has applied the cluster-wide users.
     security.set_access(BusRules::new(&cluster));
@@ -84,7 +89,7 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
     owner
         .spawn(&cluster, reconciler(&cluster))
         .map_err(|error| error.to_string())?;
-    Ok(cluster)
+    Ok((cluster, links))
 }
 
 /// Attaches the server to a cluster through the control plane `plane`, and applies the current view. The caller must

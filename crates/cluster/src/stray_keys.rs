@@ -52,7 +52,7 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
     let other = batch.iter().rposition(|(d, _)| *d != db).map_or(0, |at| at + 1);
     let mine = batch.split_off(other);
     found.keys.append(&mut batch);
-    let mut locked = engine.keyspace.lock_one(found.shard);
+    let mut locked = engine.keyspace.lock_for_step(found.shard);
     let keys: Vec<&[u8]> = mine
         .iter()
         .map(|(_, key)| &**key)

@@ -152,6 +152,8 @@ impl ClusterControl for InMemoryControlPlane {
             feature_level: view.state.feature_level,
             is_confirmed: true,
             fault: None,
+            queued_bytes: 0,
+            dropped: 0,
             sent: 0,
             received: 0,
         }

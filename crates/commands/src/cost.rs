@@ -3,7 +3,7 @@
 //!
 //! Must not know: sessions, threads, any single command.
 
-use holdfast_storage::value::ValueRef;
+use holdfast_storage::value::{Kind, ValueRef};
 
 use crate::args::Args;
 
@@ -88,6 +88,8 @@ pub fn elements(value: ValueRef<'_>) -> usize {
         ValueRef::Zset(zset) => zset.len(),
         ValueRef::Stream(stream) => stream.len() as usize,
         ValueRef::Extension(value) => value.elements(),
+        ValueRef::Cold(_) if value.kind() == Kind::String => value.length() / STRING_BYTES_PER_ELEMENT,
+        ValueRef::Cold(_) => value.length(),
     }
 }
 

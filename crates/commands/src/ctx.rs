@@ -203,10 +203,12 @@ impl Propagation {
 
     /// Frees the buffer if its capacity exceeds `bytes`. Call this between commands.
     #[inline]
-    pub fn shrink(&mut self, bytes: usize) {
+    /// Returns the bytes that it keeps.
+    pub fn shrink(&mut self, bytes: usize) -> usize {
         if self.rewritten.capacity() > bytes {
             *self = Self::default();
         }
+        self.rewritten.capacity()
     }
 
     /// Resets the state for the next command.

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use holdfast_storage::data::WrongType;
+use holdfast_storage::data::{WarmError, WrongType};
 
 /// An error reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -11,6 +11,9 @@ pub enum CmdError {
     /// The key holds another type.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
+    /// A cold value is not available.
+    #[error(transparent)]
+    Cold(#[from] WarmError),
     /// Invalid combination of arguments.
     #[error("ERR syntax error")]
     Syntax,

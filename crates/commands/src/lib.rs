@@ -36,7 +36,7 @@ pub mod working_memory;
 
 use ctx::Command;
 pub use generic::restore::restores_array;
-pub use generic::scan::ScanOptions;
+pub use generic::scan::{ScanOptions, SlotCursor};
 
 /// Iterates over all data commands, grouped by family.
 pub fn all() -> impl Iterator<Item = &'static Command> {

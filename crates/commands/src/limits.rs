@@ -42,6 +42,9 @@ pub struct Limits {
     pub skip_checksum: bool,
     /// `cluster-enabled`. If true, handlers reject operations that would need keys in other slots or databases.
     pub cluster: bool,
+    /// `Some` on the standalone port, where SCAN takes a [`crate::SlotCursor`]. This node has all keys from the cursor's
+    /// slot to this one.
+    pub scan_last_slot: Option<u16>,
     /// `module-compatibility`, or `None` for `auto`.
     pub forced_style: Option<ModuleStyle>,
 }
@@ -81,6 +84,7 @@ impl Default for Limits {
             rdb_dialect: Dialect::Redis,
             skip_checksum: false,
             cluster: false,
+            scan_last_slot: None,
             forced_style: None,
         }
     }

@@ -7,7 +7,7 @@ mod roles;
 
 use std::fmt;
 
-pub use roles::{ChannelArgs, DatabaseArgs, KeyGrammar, LogRole, SecretArgs};
+pub use roles::{ChannelArgs, DatabaseArgs, KeyGrammar, LogRole, SecretArgs, ValueNeed};
 
 /// The declaration of a command or subcommand. As in Redis, a subcommand's name has the form `container|sub`.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub struct Spec {
     pub keys: &'static [KeySpec],
     /// The syntax that determines the keys where `keys` cannot.
     pub key_grammar: KeyGrammar,
+    /// Whether cold values must be loaded for the command.
+    pub values: ValueNeed,
     /// The likely index of the first field or member, such as 2 for `HGET key field`. A pipeline prefetches it.
     pub element: Option<u8>,
     /// The arguments that are secret.
@@ -207,6 +209,13 @@ bit_set! {
         NO_CONSOLE = 49, "";
         /// The command names its script by the SHA1 digest.
         CALLS_DIGEST = 50, "";
+        /// The command changes the settings or subscriptions of its connection. The standalone port runs it on the node
+        /// that the client is connected to, and tells the other nodes the result.
+        SETS_CONNECTION = 51, "";
+        /// The standalone port never forwards this command, unless it is queued in a transaction.
+        NOT_FORWARDED = 52, "";
+        /// The command only modifies the commands that follow it, so it need not wait for earlier forwarded ones.
+        PREFIX = 53, "";
     }
 }
 
@@ -601,6 +610,7 @@ impl Spec {
         acl: Acl::NONE,
         keys: &[],
         key_grammar: KeyGrammar::Specs,
+        values: ValueNeed::Always,
         element: None,
         secrets: SecretArgs::None,
         channels: ChannelArgs::None,

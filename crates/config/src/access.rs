@@ -29,6 +29,21 @@ impl Config {
         }
     }
 
+    /// Returns `true` if `standalone-port` or `standalone-tls-port` is set.
+    pub fn has_standalone_port(&self) -> bool {
+        self.standalone_port() != 0 || self.standalone_tls_port() != 0
+    }
+
+    /// Returns `true` if `sentinel-port` or `sentinel-tls-port` is set.
+    pub fn has_sentinel_port(&self) -> bool {
+        self.sentinel_port() != 0 || self.sentinel_tls_port() != 0
+    }
+
+    /// Returns `true` if any client port uses TLS.
+    pub fn has_tls_port(&self) -> bool {
+        self.tls_port() != 0 || self.standalone_tls_port() != 0 || self.sentinel_tls_port() != 0
+    }
+
     /// Returns the entry of `oom-score-adj-values` for a primary or a replica.
     pub fn oom_score(&self, is_replica: bool) -> i32 {
         let values = self.text(Param::OomScoreAdjValues);

@@ -3,6 +3,8 @@
 //! A value is stored as the index of its keyword in the list. This module does not know which directive uses which
 //! list.
 
+use holdfast_rdb::envelope::Codec;
+
 use super::row::Choice;
 
 /// An enum with one variant per keyword.
@@ -75,6 +77,10 @@ choices! {
     /// Whether to write Redis's or Valkey's RDB format. This matters only if the data needs features that older RDB
     /// versions lack.
     RdbDialect { Redis = "redis", Valkey = "valkey" }
+    /// How snapshot files are compressed.
+    RdbCompression { No = "no", Yes = "yes", Lzf = "lzf", Lz4 = "lz4", Zstd = "zstd" }
+    /// The best codec that a replication link may use.
+    ReplCompression { No = "no", Yes = "yes", Lz4 = "lz4", Zstd = "zstd" }
     /// How a replica loads a full synchronization.
     DisklessLoad {
         Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb", Flushdb = "flushdb",
@@ -102,6 +108,33 @@ impl From<RdbDialect> for holdfast_rdb::Dialect {
         match dialect {
             RdbDialect::Redis => Self::Redis,
             RdbDialect::Valkey => Self::Valkey,
+        }
+    }
+}
+
+impl RdbCompression {
+    /// Returns the codec that compresses a file as a whole, if any.
+    pub fn codec(self) -> Option<Codec> {
+        match self {
+            Self::No | Self::Yes | Self::Lzf => None,
+            Self::Lz4 => Some(Codec::Lz4),
+            Self::Zstd => Some(Codec::Zstd),
+        }
+    }
+
+    /// Returns `true` if strings are compressed with LZF wherever no codec applies, such as in DUMP payloads.
+    pub fn compresses_strings(self) -> bool {
+        self != Self::No
+    }
+}
+
+impl ReplCompression {
+    /// Returns the codecs that the setting allows, best first.
+    pub fn codecs(self) -> &'static [Codec] {
+        match self {
+            Self::No => &[],
+            Self::Yes | Self::Lz4 => &[Codec::Lz4],
+            Self::Zstd => &[Codec::Zstd, Codec::Lz4],
         }
     }
 }

@@ -370,8 +370,8 @@ fn obsolete(name: &[u8], args: usize) -> Result<&'static str, Fault> {
     }
     if name.eq_ignore_ascii_case(b"sentinel") {
         return Err(Fault::line(
-            "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: run redis-sentinel or \
-             valkey-sentinel, which can monitor Holdfast (see docs/operations/sentinel.md)",
+            "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: give a cluster a \
+             sentinel-port (see docs/guide/from-sentinel.md), or run redis-sentinel (see docs/operations/sentinel.md)",
         ));
     }
     Err(Fault::line(BAD_DIRECTIVE))

@@ -91,8 +91,8 @@ fn invalid_lines_get_redis_error_messages() {
             "sentinel foo",
             1,
             "sentinel foo",
-            "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: run redis-sentinel or \
-             valkey-sentinel, which can monitor Holdfast (see docs/operations/sentinel.md)",
+            "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: give a cluster a \
+             sentinel-port (see docs/guide/from-sentinel.md), or run redis-sentinel (see docs/operations/sentinel.md)",
         ),
         (
             "unixsocketperm 888",

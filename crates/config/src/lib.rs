@@ -48,9 +48,9 @@ use parking_lot::{Mutex, RwLock};
 pub use choices::{
     AclPubsubDefault, Appendfsync, ClusterVoting, DisklessLoad, EndpointType, Guard, Keyword, LogFormat,
     LogLevel, LogTimestampFormat, MaxmemoryPolicy, ModuleCompatibility, OomScoreAdj, PropagationErrors,
-    RdbDialect, ReplicationAcks, SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW,
-    SHUTDOWN_SAFE, SHUTDOWN_SAVE, Sanitize, SearchOnTimeout, Supervised, SyslogFacility, TlsAuthClients,
-    TlsUserField,
+    RdbCompression, RdbDialect, ReplCompression, ReplicationAcks, SHUTDOWN_FAILOVER, SHUTDOWN_FORCE,
+    SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE, SHUTDOWN_SAVE, Sanitize, SearchOnTimeout, Supervised,
+    SyslogFacility, TlsAuthClients, TlsUserField,
 };
 pub use command_line::{Invocation, help_text, parse_command_line};
 pub use composite::{OutputClass, OutputLimit, SavePoint, events};

@@ -195,7 +195,7 @@ table! {
          automatic rewrites.");
     AvailabilityZone, availability_zone: Arc<[u8]> => Directive::new("availability-zone", BINARY, "",
         "Availability zone of this server. A cluster spreads its voters and the copies of each shard across zones. \
-         INFO and HELLO report it, for clients that prefer a nearby server.").check(single_line);
+         INFO and HELLO report it, for clients that prefer a nearby server.").check(single_line).identity();
     BackupDestination, backup_destination: String => Directive::new("backup-destination", TEXT, "",
         "Where BACKUP writes: an absolute path of a directory, or s3://BUCKET/PREFIX.")
         .protected().check(backup_destination);
@@ -219,9 +219,9 @@ table! {
         .alias("bgsave-cpulist");
     Bind, bind: Vec<(String, bool)> => Directive::new("bind", ADDRESSES, "* -::*",
         "Addresses to listen on; `*` means all. An address prefixed with `-` is skipped if it is unavailable.")
-        .fallible();
+        .fallible().identity();
     BindSourceAddr, bind_source_addr: String =>
-        Directive::new("bind-source-addr", TEXT, "", "Local address of outgoing connections.");
+        Directive::new("bind-source-addr", TEXT, "", "Local address of outgoing connections.").identity();
     BioCpulist => Directive::new("bio_cpulist", TEXT, "",
         "CPUs for background threads.").fixed().ignored("the OS schedules background threads")
         .alias("bio-cpulist");
@@ -246,33 +246,48 @@ table! {
         "While this replica has no keys, let it move to another primary if that spreads the shards across more \
          zones or hosts.");
     ClusterAnnounceBusPort, cluster_announce_bus_port: u16 => Directive::new("cluster-announce-bus-port", PORT, "0",
-        "Cluster bus port to advertise; 0 uses the actual port.");
+        "Cluster bus port to advertise; 0 uses the actual port.").identity();
     ClusterAnnounceClientExternalOnly, cluster_announce_client_external_only: bool =>
         Directive::new("cluster-announce-client-external-only", BOOL, "no",
-        "Do not advertise the cluster-announce-client-* addresses to clients in this node's IPv4 subnets or on loopback. A change applies to new connections.");
+        "Do not advertise the cluster-announce-client-* addresses to clients in this node's IPv4 subnets or on loopback. A change applies to new connections.")
+        .identity();
     ClusterAnnounceClientIpv4, cluster_announce_client_ipv4: String =>
         Directive::new("cluster-announce-client-ipv4", TEXT, "",
-        "Address to advertise to IPv4 clients; empty uses the address advertised to nodes.").check(ipv4_address);
+        "Address to advertise to IPv4 clients; empty uses the address advertised to nodes.").check(ipv4_address)
+        .identity();
     ClusterAnnounceClientIpv6, cluster_announce_client_ipv6: String =>
         Directive::new("cluster-announce-client-ipv6", TEXT, "",
-        "Address to advertise to IPv6 clients; empty uses the address advertised to nodes.").check(ipv6_address);
+        "Address to advertise to IPv6 clients; empty uses the address advertised to nodes.").check(ipv6_address)
+        .identity();
     ClusterAnnounceClientPort, cluster_announce_client_port: u16 =>
         Directive::new("cluster-announce-client-port", PORT, "0",
-        "Port to advertise to clients; 0 uses the port advertised to nodes.");
+        "Port to advertise to clients; 0 uses the port advertised to nodes.").identity();
     ClusterAnnounceClientTlsPort, cluster_announce_client_tls_port: u16 =>
         Directive::new("cluster-announce-client-tls-port", PORT, "0",
-        "TLS port to advertise to clients; 0 uses the TLS port advertised to nodes.");
+        "TLS port to advertise to clients; 0 uses the TLS port advertised to nodes.").identity();
     ClusterAnnounceHostname, cluster_announce_hostname: String => Directive::new("cluster-announce-hostname", TEXT, "",
-        "Host name to advertise to clients.").check(hostname);
+        "Host name to advertise to clients.").check(hostname).identity();
     ClusterAnnounceHumanNodename => Directive::new("cluster-announce-human-nodename", TEXT, "",
         "Name of this node in logs.").check(node_name)
-        .unsupported("logs identify nodes by ID or address");
+        .unsupported("logs identify nodes by ID or address").identity();
     ClusterAnnounceIp, cluster_announce_ip: String => Directive::new("cluster-announce-ip", TEXT, "",
-        "IP address to advertise; empty uses the actual address.");
+        "IP address to advertise; empty uses the actual address.").identity();
     ClusterAnnouncePort, cluster_announce_port: u16 => Directive::new("cluster-announce-port", PORT, "0",
-        "Client port to advertise; 0 uses the actual port.");
+        "Client port to advertise; 0 uses the actual port.").identity();
+    ClusterAnnounceSentinelPort, cluster_announce_sentinel_port: u16 =>
+        Directive::new("cluster-announce-sentinel-port", PORT, "0",
+        "Sentinel port to advertise; 0 uses the actual port.").identity();
+    ClusterAnnounceSentinelTlsPort, cluster_announce_sentinel_tls_port: u16 =>
+        Directive::new("cluster-announce-sentinel-tls-port", PORT, "0",
+        "Sentinel TLS port to advertise; 0 uses the actual port.").identity();
+    ClusterAnnounceStandalonePort, cluster_announce_standalone_port: u16 =>
+        Directive::new("cluster-announce-standalone-port", PORT, "0",
+        "Standalone port to advertise to Sentinel clients; 0 uses the actual port.").identity();
+    ClusterAnnounceStandaloneTlsPort, cluster_announce_standalone_tls_port: u16 =>
+        Directive::new("cluster-announce-standalone-tls-port", PORT, "0",
+        "Standalone TLS port to advertise to Sentinel clients; 0 uses the actual port.").identity();
     ClusterAnnounceTlsPort, cluster_announce_tls_port: u16 => Directive::new("cluster-announce-tls-port", PORT, "0",
-        "TLS port to advertise; 0 uses the actual port.");
+        "TLS port to advertise; 0 uses the actual port.").identity();
     ClusterBlacklistTtl => Directive::new("cluster-blacklist-ttl", int(0, LONG_MAX), "60",
         "Seconds for which gossip cannot add a forgotten node again.").ignored(NO_GOSSIP);
     ClusterBusSecret, cluster_bus_secret: Arc<[u8]> => Directive::new("cluster-bus-secret", SECRET, "",
@@ -285,7 +300,7 @@ table! {
     ClusterConfigSaveBehavior => Directive::new("cluster-config-save-behavior", keywords(CLUSTER_SAVE_BEHAVIOR), "sync",
         "Whether a node may continue when it cannot save the cluster state.").unsupported("Raft requires durable state");
     ClusterDatabases, cluster_databases: u32 => Directive::new("cluster-databases", uint32(1, INT_MAX), "1",
-        "Number of databases in cluster mode.").fixed();
+        "Number of databases in cluster mode. With a standalone port, there are at least `databases`.").fixed();
     ClusterEnabled, cluster_enabled: bool =>
         Directive::new("cluster-enabled", BOOL, "no", "Run as a node of a cluster.").fixed();
     ClusterFailoverTime, cluster_failover_time: Duration =>
@@ -297,7 +312,7 @@ table! {
         .fixed();
     ClusterHostId, cluster_host_id: String => Directive::new("cluster-host-id", TEXT, "",
         "Name of the machine that runs this node; empty uses the node's IP address. Set it if nodes on one machine \
-         have different addresses, as containers do.").check(single_line);
+         have different addresses, as containers do.").check(single_line).identity();
     ClusterInitialPrimaries, cluster_initial_primaries: usize =>
         Directive::new("cluster-initial-primaries", count(0, 1000), "0",
         "Number of primaries for automatic cluster formation. Slots are divided among them once enough nodes \
@@ -328,7 +343,8 @@ table! {
          or `forever`; `auto` means `cluster-node-timeout`.").check(wait_time);
     ClusterReplicaNoFailover, cluster_replica_no_failover: bool =>
         Directive::new("cluster-replica-no-failover", BOOL, "no",
-        "Never promote this replica automatically. Writes do not wait for it.").alias("cluster-slave-no-failover");
+        "Never promote this replica automatically. Writes do not wait for it.").alias("cluster-slave-no-failover")
+        .identity();
     ClusterReplicaValidityFactor => Directive::new("cluster-replica-validity-factor", int(0, INT_MAX), "10",
         "Number of node timeouts without contact after which a replica is too stale to promote; 0 disables \
          the check.").alias("cluster-slave-validity-factor")
@@ -364,7 +380,7 @@ table! {
         "Track time and bytes per slot for CLUSTER SLOT-STATS. Every value except `no` tracks both.");
     ClusterVoting, cluster_voting: ClusterVoting => Directive::new("cluster-voting", choice(), "auto",
         "When this node may be a Raft voter. `auto` prefers nodes with data. `as-primary` votes only as the primary \
-         of slots. `witness` votes without data, and automatic formation gives it none.");
+         of slots. `witness` votes without data, and automatic formation gives it none.").identity();
     CommandMemoryLimit, command_memory_limit: usize => Directive::new("command-memory-limit", size(0, SIZE_MAX), "0",
         "Maximum memory that one JSON, array, vector set or Bloom filter command may need, and that one key may \
          take in search indexes. All running commands together take at most twice as much temporary memory. 0 means a \
@@ -381,6 +397,8 @@ table! {
     CommandlogRequestLargerThan, commandlog_request_larger_than: Option<u64> =>
         Directive::new("commandlog-request-larger-than", THRESHOLD, "1048576",
         "Request size threshold for COMMANDLOG, in bytes; -1 logs nothing, 0 logs every command.");
+    CoolAfterEveryCommand, cool_after_every_command: bool => Directive::new("cool-after-every-command", BOOL, "no",
+        "For tests: pack every value, or move it to `tier-dir`, after each command that uses it.").hidden().fixed();
     CrashLogEnabled => Directive::new("crash-log-enabled", BOOL, "yes", "Log a report when the server crashes.")
         .unsupported("crash reports cannot be disabled");
     CrashMemcheckEnabled => Directive::new("crash-memcheck-enabled", BOOL, "yes",
@@ -394,7 +412,7 @@ table! {
     DebugContext => Directive::new("debug-context", TEXT, "",
         "For tests: a label for crash reports.").hidden().unsupported("crash reports have no label");
     Dir, dir: PathBuf => Directive::new("dir", DIRECTORY, ".",
-        "Working directory: snapshots and append-only files live here.").protected().fallible();
+        "Working directory: snapshots and append-only files live here.").protected().fallible().identity();
     DisableThp => Directive::new("disable-thp", BOOL, "yes",
         "Turn transparent huge pages off for this process.").fixed().ignored("without fork, huge pages cost no copying");
     DualChannelReplicationEnabled => Directive::new("dual-channel-replication-enabled", BOOL, "no",
@@ -570,7 +588,7 @@ table! {
         "OOM scores for a primary, a replica and a child process. Holdfast has no child processes.").fallible();
     Pidfile, pidfile: String => Directive::new("pidfile", TEXT, "",
         "Process ID file. If empty, daemonize uses a default path.").fixed();
-    Port, port: u16 => Directive::new("port", PORT, "6379", "TCP port; 0 disables it.").fallible();
+    Port, port: u16 => Directive::new("port", PORT, "6379", "TCP port; 0 disables it.").fallible().identity();
     PrefetchBatchMaxSize => Directive::new("prefetch-batch-max-size", int(0, 128), "16",
         "Keys to prefetch at a time.").ignored(FIXED_PREFETCH);
     ProcTitleTemplate, proc_title_template: String =>
@@ -600,8 +618,9 @@ table! {
         "Whether to try loading unknown RDB versions.").unsupported("unknown versions are always refused");
     Rdbchecksum, rdbchecksum: bool => Directive::new("rdbchecksum", BOOL, "yes",
         "End snapshot files with a checksum and verify it.").fixed();
-    Rdbcompression, rdbcompression: bool =>
-        Directive::new("rdbcompression", BOOL, "yes", "Compress strings in snapshot files.");
+    Rdbcompression, rdbcompression: RdbCompression => Directive::new("rdbcompression", choice(), "yes",
+        "How snapshot files, the base of the append-only file and backups are compressed. `yes` and `lzf` compress \
+         each string. `lz4` and `zstd` compress the whole file, which Redis cannot read.");
     RdmaBind => Directive::new("rdma-bind", words(16), "",
         "Addresses for RDMA connections.").unsupported(NO_RDMA);
     RdmaCompletionVector => Directive::new("rdma-completion-vector", int(-1, 1024), "-1",
@@ -616,6 +635,9 @@ table! {
         "Bytes of past writes kept for replicas that reconnect.");
     ReplBacklogTtl, repl_backlog_ttl_s: i64 => Directive::new("repl-backlog-ttl", int(0, LONG_MAX), "3600",
         "Seconds without a replica after which the backlog is freed; 0 keeps it.");
+    ReplCompression, repl_compression: ReplCompression => Directive::new("repl-compression", choice(), "no",
+        "The best codec for replication links. A link is compressed only if both servers allow it. `zstd` also allows \
+         `lz4`, and `yes` means `lz4`. A change applies to new links.");
     ReplDisableTcpNodelay, repl_disable_tcp_nodelay: bool => Directive::new("repl-disable-tcp-nodelay", BOOL, "no",
         "Send fewer packets to replicas, at the cost of higher latency.");
     ReplDisklessLoad, repl_diskless_load: DisklessLoad => Directive::new("repl-diskless-load", choice(), "auto",
@@ -645,9 +667,9 @@ table! {
     ReplTimeout, repl_timeout: Duration => Directive::new("repl-timeout", seconds(1, INT_MAX), "60",
         "Seconds of inactivity after which a replication link is closed.");
     ReplicaAnnounceIp, replica_announce_ip: Arc<[u8]> => Directive::new("replica-announce-ip", BINARY, "",
-        "Address that a replica advertises to its primary.").alias("slave-announce-ip");
+        "Address that a replica advertises to its primary.").alias("slave-announce-ip").identity();
     ReplicaAnnouncePort, replica_announce_port: u16 => Directive::new("replica-announce-port", PORT, "0",
-        "Port that a replica advertises to its primary.").alias("slave-announce-port");
+        "Port that a replica advertises to its primary.").alias("slave-announce-port").identity();
     ReplicaAnnounced, replica_announced: bool =>
         Directive::new("replica-announced", BOOL, "yes", "Let Sentinel list this replica.");
     ReplicaFullSyncBufferLimit => Directive::new("replica-full-sync-buffer-limit", size(0, SIZE_MAX), "0",
@@ -664,7 +686,8 @@ table! {
         "Free a replica's old data in the background before a full \
          synchronization.").alias("slave-lazy-flush").ignored("old data is always freed in the background");
     ReplicaPriority, replica_priority: u32 => Directive::new("replica-priority", uint32(0, INT_MAX), "100",
-        "Sentinel promotes the replica with the lowest value first; 0 prevents promotion.").alias("slave-priority");
+        "Sentinel promotes the replica with the lowest value first; 0 prevents promotion.").alias("slave-priority")
+        .identity();
     ReplicaReadOnly, replica_read_only: bool => Directive::new("replica-read-only", BOOL, "yes",
         "Refuse clients' writes on a replica.").alias("slave-read-only");
     ReplicaServeStaleData, replica_serve_stale_data: bool => Directive::new("replica-serve-stale-data", BOOL, "yes",
@@ -702,7 +725,7 @@ table! {
     SearchMaxTimeout, search_max_timeout_ms: u64 => Directive::new("search-max-timeout", uint64(0, LONG_MAX), "60000",
         "Milliseconds up to which the TIMEOUT argument of a query can exceed search-timeout; 0 means no limit.");
     SearchMinPrefix, search_min_prefix: usize => Directive::new("search-min-prefix", count(1, LONG_MAX), "2",
-        "Minimum number of characters in a prefix, suffix or infix term of a query.");
+        "Minimum number of bytes in a prefix, suffix or infix term of a query.");
     SearchOnTimeout, search_on_timeout: SearchOnTimeout => Directive::new("search-on-timeout", choice(), "fail",
         "What a query does when it times out: `fail` replies with an error, `return` with the results so far.");
     SearchQueryMemoryLimit, search_query_memory_limit: usize =>
@@ -714,6 +737,14 @@ table! {
         Directive::new("search-total-memory-limit", bytes(0, SIZE_MAX), "0",
         "Maximum memory of all queries and cursors, in addition to maxmemory. One query, or one user's cursors, may \
          take half of what is left. 0 means half of maxmemory or a quarter of the container's memory, at least 32 MiB.");
+    SentinelMasterName, sentinel_master_name: String => Directive::new("sentinel-master-name", TEXT, "mymaster",
+        "Name under which clients of the sentinel port ask for the primary.").check(master_name).fixed();
+    SentinelPassword, sentinel_password: Arc<[u8]> => Directive::new("sentinel-password", SECRET, "",
+        "Password of the sentinel port, which reveals only addresses. Empty means none, even if `requirepass` is set.");
+    SentinelPort, sentinel_port: u16 => Directive::new("sentinel-port", PORT, "0",
+        "TCP port on which a cluster node tells Sentinel clients the primary's standalone port; 0 disables it.").fixed();
+    SentinelTlsPort, sentinel_tls_port: u16 => Directive::new("sentinel-tls-port", PORT, "0",
+        "Like `sentinel-port`, with TLS.").fixed();
     ServerCpulist => Directive::new("server_cpulist", TEXT, "",
         "CPUs for the workers.").fixed().ignored("the OS schedules the workers")
         .alias("server-cpulist");
@@ -761,6 +792,18 @@ table! {
     SocketMarkId => Directive::new("socket-mark-id", int(0, u32::MAX as i64), "0",
         "Mark of listening sockets for packet filters.").fixed()
         .ignored("sockets are not marked");
+    StandaloneCrossSlot, standalone_cross_slot: bool => Directive::new("standalone-cross-slot", BOOL, "yes",
+        "Let a request on the standalone port use several slots while one shard owns all slots. The cluster cannot \
+         grow to a second shard until this is `no`.").cluster_wide();
+    StandaloneOrderedPipelines, standalone_ordered_pipelines: bool =>
+        Directive::new("standalone-ordered-pipelines", BOOL, "yes",
+        "Run the commands of a pipeline on the standalone port in order. With `no`, commands for different shards run \
+         at the same time, and only those for the same slot keep their order.").cluster_wide();
+    StandalonePort, standalone_port: u16 => Directive::new("standalone-port", PORT, "0",
+        "TCP port on which a cluster node acts as one standalone server, for clients without cluster support; 0 \
+         disables it. Set it on all nodes.").fixed();
+    StandaloneTlsPort, standalone_tls_port: u16 => Directive::new("standalone-tls-port", PORT, "0",
+        "Like `standalone-port`, with TLS.").fixed();
     StopWritesOnBgsaveError, stop_writes_on_bgsave_error: bool =>
         Directive::new("stop-writes-on-bgsave-error", BOOL, "yes",
         "Refuse writes after a snapshot failed.");
@@ -786,6 +829,14 @@ table! {
         "Maximum connections waiting to be accepted.").fixed();
     TcpKeepalive, tcp_keepalive: Duration => Directive::new("tcp-keepalive", seconds(0, INT_MAX), "300",
         "Idle seconds before sending TCP keepalive probes; 0 disables them.");
+    TierDir, tier_dir: Option<PathBuf> => Directive::new("tier-dir", PATH, "",
+        "Directory to which rarely used values move when memory is short; empty disables this. Needs `maxmemory`.").fixed();
+    TierMaxSize, tier_max_size: u64 => Directive::new("tier-max-size", MEMORY_U64, "0",
+        "Limit of the files in `tier-dir`, in bytes; 0 means half of the space that is free at the start.");
+    TierReadThreads, tier_read_threads: usize => Directive::new("tier-read-threads", count(1, 128), "16",
+        "Number of values that are read from `tier-dir` at the same time.").fixed();
+    TierReadTimeout, tier_read_timeout: Duration => Directive::new("tier-read-timeout", millis(1, INT_MAX), "1000",
+        "Milliseconds after which a read from `tier-dir` fails with IOERR.");
     Timeout, idle_timeout_s: i64 => Directive::new("timeout", int(0, INT_MAX), "0",
         "Seconds after which an idle client is disconnected; 0 disables the timeout.");
     TlsAuthClients, tls_auth_clients: TlsAuthClients => Directive::new("tls-auth-clients", choice(), "yes",
@@ -819,7 +870,8 @@ table! {
         .fallible();
     TlsKeyFilePass, tls_key_file_pass: Arc<[u8]> =>
         Directive::new("tls-key-file-pass", SECRET, "", "Password for `tls-key-file`.").reread().fallible();
-    TlsPort, tls_port: u16 => Directive::new("tls-port", PORT, "0", "TCP port for TLS; 0 disables it.").fallible();
+    TlsPort, tls_port: u16 => Directive::new("tls-port", PORT, "0", "TCP port for TLS; 0 disables it.").fallible()
+        .identity();
     TlsPreferServerCiphers => Directive::new("tls-prefer-server-ciphers", BOOL, "no",
         "Choose ciphers in the server's order.").unsupported(BY_RUSTLS);
     TlsProtocols, tls_protocols: String => Directive::new("tls-protocols", TEXT, "",
@@ -846,6 +898,11 @@ table! {
         "For tests: end quietly instead of aborting.").hidden()
         .unsupported("the reaction to a panic is not configurable");
     User => Directive::new("user", lines(1, usize::MAX), "", "Declares an ACL user: a name and its rules.");
+    ValueCompression, value_compression: bool => Directive::new("value-compression", BOOL, "no",
+        "Compress values in memory when they are idle, and those that move to `tier-dir`.");
+    ValueCompressionIdle, value_compression_idle: Duration =>
+        Directive::new("value-compression-idle", seconds(0, INT_MAX), "60",
+        "Seconds without an access after which `value-compression` compresses a value.");
     VsetForceSingleThreadedExecution => Directive::new("vset-force-single-threaded-execution", BOOL, "no",
         "Run vector set commands without background threads.").ignored("commands always run on the client's worker");
     WatchdogPeriod => Directive::new("watchdog-period", int(0, INT_MAX), "0",

@@ -62,6 +62,9 @@ pub enum Scope {
     /// Only the node that receives the command. This is the scope of machine resources, passwords and diagnostics. It
     /// is also the scope of what a node does while the cluster is down, because that cluster cannot commit a change.
     Node,
+    /// Like `Node`, for a directive that tells this node from the others, such as its address. It cannot be set through
+    /// the standalone port, which passes CONFIG SET on to all nodes.
+    Identity,
     /// All nodes, because clients should see the same value everywhere, or because a failover must not change it.
     Cluster,
 }
@@ -252,6 +255,12 @@ impl Directive {
     /// Makes CONFIG SET change the directive on all nodes of a cluster.
     pub const fn cluster_wide(mut self) -> Self {
         self.scope = Scope::Cluster;
+        self
+    }
+
+    /// Gives the directive [`Scope::Identity`].
+    pub const fn identity(mut self) -> Self {
+        self.scope = Scope::Identity;
         self
     }
 

@@ -92,6 +92,14 @@ pub fn node_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
+/// Validates `sentinel-master-name`. Spaces and commas separate it from other fields in events and in INFO.
+pub fn master_name(value: &[u8]) -> Result<(), &'static str> {
+    let legal = |byte: &u8| byte.is_ascii_graphic() && *byte != b',';
+    ((1..256).contains(&value.len()) && value.iter().all(legal))
+        .then_some(())
+        .ok_or("The name must have 1 to 255 printable ASCII characters, without spaces or commas")
+}
+
 /// The variable names allowed between braces in `proc-title-template`.
 pub const TITLE_VARIABLES: &[&str] = &[
     "title",

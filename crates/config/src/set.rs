@@ -191,6 +191,12 @@ impl Config {
                 .ok_or_else(|| SetError::Unknown(printable(name)))?;
             match param.row().mutability {
                 Mutability::Mutable => {}
+                // Valkey can change this directive, so its users do not expect to need a restart.
+                Mutability::Immutable if param == Param::IoThreads => {
+                    let why = "can't set immutable config; set it in the configuration file or on the command line, \
+                               and restart the server";
+                    return Err(SetError::failed(name, why));
+                }
                 Mutability::Immutable => return Err(SetError::failed(name, "can't set immutable config")),
                 Mutability::Protected if self.may_set_protected(local_client) => {}
                 Mutability::Protected => return Err(SetError::failed(name, "can't set protected config")),

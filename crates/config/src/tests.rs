@@ -70,6 +70,10 @@ fn every_default_parses_prints_as_itself_and_can_be_set() {
                 let changed = if row.reread { vec![param] } else { vec![] };
                 assert_eq!(set(&config, &[(row.name, &printed)]), Ok(changed), "{}", row.name);
             }
+            Mutability::Immutable if param == Param::IoThreads => {
+                let error = set(&config, &[(row.name, &printed)]).unwrap_err();
+                assert!(error.contains("restart the server"), "{error}");
+            }
             Mutability::Immutable => {
                 assert_eq!(
                     set(&config, &[(row.name, &printed)]),

@@ -9,6 +9,7 @@ mod permit;
 use std::sync::{Arc, OnceLock};
 
 use holdfast_acl::{Account, AclLog, Catalog, Defaults, RuleError, User, Users, join_selectors};
+use holdfast_commands::spec::Flags;
 use holdfast_config::{AclPubsubDefault, Config};
 use parking_lot::Mutex;
 
@@ -35,7 +36,8 @@ pub fn catalog() -> &'static Catalog {
     static CATALOG: OnceLock<Catalog> = OnceLock::new();
     CATALOG.get_or_init(|| {
         let registry = Registry::get();
-        Catalog::new((0..registry.count()).filter_map(|id| Some(registry.by_id(id)?.spec)))
+        let specs = (0..registry.count()).filter_map(|id| Some(registry.by_id(id)?.spec));
+        Catalog::new(specs.take_while(|spec| !spec.flags.has(Flags::ONLY_SENTINEL)))
     })
 }
 

@@ -44,6 +44,11 @@ pub enum Requester<'a> {
     /// A command sent by a client. The second field holds the key of a single-key command. For other
     /// commands, it holds only a guess at the keys.
     Client(&'a mut Session, &'a [HashedKey<'a>]),
+    /// A command sent to the standalone port that will run later or on another node. The checks of the server's state
+    /// are made there.
+    Relayed(&'a mut Session),
+    /// A command sent to the sentinel port. It uses no data, so neither ACL rules nor the server's state restrict it.
+    Sentinel(&'a mut Session),
     /// An EXEC that is about to start. Its queued commands are checked together.
     Exec(&'a mut Session, &'a [(&'static CommandEntry, OwnedFrame)]),
     /// One command of the queue that EXEC is running.
@@ -105,7 +110,7 @@ pub fn admit(
     frame: &Frame<'_>,
 ) -> Result<(), Denial> {
     use Moment::{BeforeLock, Done, Locked, Run};
-    use Requester::{Blocked, Client, Exec, Queued, Script, ScriptCall};
+    use Requester::{Blocked, Client, Exec, Queued, Relayed, Script, ScriptCall, Sentinel};
 
     macro_rules! in_order {
         ($($moment:pat, $requester:pat => $check:expr;)*) => {
@@ -114,15 +119,18 @@ pub fn admit(
     }
     in_order! {
         // Check that the command is valid and that the user may run it.
-        BeforeLock, Client(..)                   => checks::arity(entry, frame);
+        BeforeLock, Client(..) | Relayed(_)      => checks::arity(entry, frame);
         BeforeLock, ScriptCall(..)               => checks::callable_from_script(entry, frame);
-        BeforeLock, Client(s, _)                 => checks::enabled(s, entry);
-        BeforeLock, Client(s, _)                 => checks::authenticated(s, entry);
-        BeforeLock, Client(s, _)                 => checks::acl(s, w, entry, frame, Origin::Client);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::enabled(s, entry);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::authenticated(s, entry);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::acl(s, w, entry, frame, Origin::Client);
         BeforeLock, ScriptCall(s, script)        => checks::script_acl(s, script, w, entry, frame);
         BeforeLock, ScriptCall(_, script)        => checks::script_may_write(script, entry);
+        BeforeLock, Sentinel(_)                  => checks::arity(entry, frame);
+        BeforeLock, Sentinel(s)                  => checks::sentinel_login(s, entry);
         // Check that this node serves the keys.
         BeforeLock, Client(s, keys)              => checks::slot(s, w, entry, frame, keys);
+        BeforeLock, Relayed(_)                   => checks::may_forward(w, entry, frame);
         BeforeLock, Client(s, _)                 => checks::bus_capacity(s, w, entry);
         // Check the server's state: memory, disk, role and replicas.
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
@@ -132,11 +140,12 @@ pub fn admit(
         BeforeLock, Script(_, script)            => checks::script_memory_and_disk(script, w);
         BeforeLock, ScriptCall(_, script)        => checks::server_state_until_first_write(script, w, entry);
         // Check that the connection's mode allows the command, and that the command does not have to wait.
-        BeforeLock, Client(s, _)                 => checks::subscriber_mode(s, entry, frame);
-        BeforeLock, Client(s, _)                 => checks::replica_mode(s, entry);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::subscriber_mode(s, entry, frame);
+        BeforeLock, Sentinel(s)                  => checks::subscriber_mode(s, entry, frame);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::replica_mode(s, entry);
         BeforeLock, Client(s, _)                 => checks::no_busy_script(s, entry);
         BeforeLock, Client(s, _)                 => checks::not_paused(s, w, entry);
-        BeforeLock, Client(s, _)                 => checks::allowed_in_multi(s, entry);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::allowed_in_multi(s, entry);
         // Check again, because permissions and slot ownership may have changed since the command arrived.
         Locked(_),  Queued(s)                    => checks::acl(s, w, entry, frame, Origin::Exec);
         Locked(_),  Blocked(b)                   => acl::permit_waiter(w, &b.client, entry, frame, b.db);
@@ -145,6 +154,9 @@ pub fn admit(
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
         Locked(_),  Blocked(b)                   => checks::waiter_restore(w, b);
+        // Check that no value has to come from disk. A single command does this when it runs.
+        Locked(l),  Script(s, _)                 => checks::script_values(s, w, entry, frame, l);
+        Locked(l),  Exec(s, queue)               => checks::queue_values(s, w, queue, l);
         Run,        _                            => checks::role(w, entry);
         // Check that this node is still the primary, because a failover may have happened while the command ran.
         Done { wrote }, _                        => checks::lease(w, wrote);

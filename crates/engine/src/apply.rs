@@ -47,6 +47,9 @@ pub enum ApplyError {
         /// The error reply.
         text: String,
     },
+    /// The command needs a value that cannot be read from disk. Unlike other failures, this one is never harmless.
+    #[error("a command failed: {0}")]
+    Unreadable(String),
     /// A transaction exceeds the size limit.
     #[error("a transaction of more than {MAX_QUEUED_BYTES} bytes")]
     TooLong,
@@ -72,6 +75,8 @@ struct LoggedTransaction {
     failed: Option<ApplyError>,
     /// The transaction's raw bytes. A replica copies them to its own replication log.
     raw: Vec<u8>,
+    /// The argument of a PING, which may be a [receipt](crate::receipts).
+    receipt: Option<Vec<u8>>,
 }
 
 /// Applies the commands of one log, in order. It belongs to one thread.
@@ -177,13 +182,31 @@ impl Applier {
     /// # Errors
     /// See [`ApplyError`]. The caller can still continue with the next command.
     pub fn command(&mut self, frame: Frame<'_>, raw: &[u8]) -> Result<(), ApplyError> {
+        self.command_before(frame, raw, &[])
+    }
+
+    /// Like [`Self::command`]. `upcoming` holds the bytes of the next commands, so that their values can be read from
+    /// disk in parallel.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub fn command_before(
+        &mut self,
+        frame: Frame<'_>,
+        raw: &[u8],
+        upcoming: &[u8],
+    ) -> Result<(), ApplyError> {
         if self.in_batch == 0 {
             self.w.begin_batch();
             self.w.reply.set_proto(Proto::Resp2);
         }
         self.in_batch += 1;
         let result = match find(&frame) {
-            Ok(entry) => self.dispatch(entry, frame, raw),
+            Ok(entry) => {
+                let has_disk = self.w.engine.cold.tier.has_disk();
+                let _reads = has_disk.then(|| self.wait_for_disk(entry, frame, upcoming));
+                self.dispatch(entry, frame, raw)
+            }
             Err(error) => self.skip_command(error, raw),
         };
         if self.in_batch >= BATCH_COMMANDS {
@@ -230,6 +253,7 @@ impl Applier {
         self.w.begin_batch();
         let change = Change::begin(&mut self.w, ChangeKind::Write);
         locked.exchange(twin, &mut self.w.command.effects);
+        self.w.engine.receipts.reset(self.w.steady_ms);
         change.commit(&mut self.w, &mut locked);
         drop(locked);
         self.react();
@@ -241,6 +265,7 @@ impl Applier {
         self.w.begin_batch();
         let change = Change::begin(&mut self.w, ChangeKind::Write);
         locked.exchange(locked.keyspace().twin(), &mut self.w.command.effects);
+        self.w.engine.receipts.reset(self.w.steady_ms);
         change.commit(&mut self.w, &mut locked);
         drop(locked);
         self.w.command.effects.garbage.clear();
@@ -267,6 +292,10 @@ impl Applier {
                 Ok(())
             }
             LogRole::Link => {
+                match (&mut self.queue, frame.get(1)) {
+                    (Some(queue), record) => queue.receipt = record.map(<[u8]>::to_vec),
+                    (None, record) => self.apply_receipt(record),
+                }
                 self.aside(raw);
                 Ok(())
             }
@@ -416,9 +445,19 @@ impl Applier {
                 Run::Server(_) => self.serve(entry, frame, Some(&mut *locked)),
                 Run::Container => Err(wrong_arity(entry)),
             };
-            result = result.and(one);
+            if result.is_ok() || matches!(one, Err(ApplyError::Unreadable(_))) {
+                result = one;
+            }
         }
+        self.apply_receipt(queue.receipt.as_deref());
         result
+    }
+
+    /// Passes a record to the receipts, unless it comes from a file. Its age would then be unknown.
+    fn apply_receipt(&self, record: Option<&[u8]>) {
+        if let Some(record) = record.filter(|_| self.w.source == Source::Mirror && !self.is_stopped()) {
+            self.w.engine.receipts.apply(record, self.w.steady_ms);
+        }
     }
 
     /// Makes a replica lock at least one shard, by adding shard 0 to an empty `set`. A snapshot needs every shard lock
@@ -455,6 +494,7 @@ impl Applier {
         let caller = Caller {
             db: self.session.db,
             may_block: false,
+            may_wait_for_disk: false,
             no_touch: false,
             known: &[],
         };
@@ -506,10 +546,11 @@ impl Applier {
         let result = match reply.first() {
             Some(b'-' | b'!') => {
                 let text = reply.split(|b| *b == b'\r').next().unwrap_or_default();
-                Err(failed(
-                    entry.spec.name,
-                    &user_data::redact(String::from_utf8_lossy(&text[1..])),
-                ))
+                let text = String::from_utf8_lossy(&text[1..]);
+                Err(match text.starts_with("IOERR") {
+                    true => ApplyError::Unreadable(text.into_owned()),
+                    false => failed(entry.spec.name, &user_data::redact(text)),
+                })
             }
             Some(_) | None => Ok(()),
         };
@@ -585,4 +626,5 @@ fn failed(command: &str, text: &str) -> ApplyError {
 }
 
 mod ahead;
+mod cold;
 mod held;

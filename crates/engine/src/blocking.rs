@@ -26,12 +26,13 @@ use parking_lot::MutexGuard;
 
 use crate::acks::{self, AckCondition};
 use crate::client::{Client, Clients, WaitState, flag};
+use crate::receipts::PendingReceipt;
 use crate::registry::CommandEntry;
 use alarms::Alarms;
 
 pub use crate::client::Waiter;
 pub use serve::{cron, serve_ready};
-pub use wake::{cancel, time_out, unblock};
+pub use wake::{cancel, refuse, time_out, unblock};
 
 type Key = (u32, Box<[u8]>);
 
@@ -52,6 +53,8 @@ pub struct Blocked<'a> {
     pub wait: &'a KeyWait,
     /// Current time of the monotonic clock, in ms.
     pub steady_ms: i64,
+    /// The receipt to log with the command's write, if the request was forwarded.
+    pub receipt: Option<&'a PendingReceipt>,
 }
 
 /// A command that has to wait for acknowledgements.
@@ -111,6 +114,7 @@ impl Blocking {
             muted,
             wait,
             steady_ms: _,
+            receipt,
         } = *blocked;
         let place = WaitTicket {
             class: class(entry, wait.needs),
@@ -125,6 +129,7 @@ impl Blocking {
             key_arguments: wait.keys.clone(),
             place,
             shards: locked.held(),
+            receipt: receipt.cloned().map(Box::new),
             ..Waiter::new(client, entry, resolved(args, &wait.resolved), proto, muted)
         });
         let waiting: Waiting = Arc::clone(&waiter) as Waiting;

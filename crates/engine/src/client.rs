@@ -3,6 +3,7 @@
 //! The connection's private state is in [`crate::session`], which only its worker touches.
 
 mod describe;
+mod message;
 mod waiter;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use holdfast_storage::keyspace::WatchFlag;
 use parking_lot::{Mutex, RwLock};
 
 pub use describe::{client_line, flags_text, write_client_line};
+pub use message::Message;
 pub(crate) use waiter::WaitState;
 pub use waiter::Waiter;
 
@@ -91,6 +93,16 @@ pub mod flag {
     pub const REPLICA: u32 = 1 << 21;
     /// `M`: the primary of this server.
     pub const PRIMARY: u32 = 1 << 22;
+    /// The client uses the standalone port, on this node or through another one.
+    pub const STANDALONE: u32 = 1 << 25;
+    /// The client is connected to another node, which forwards its requests. See [`crate::session::relay`].
+    pub const GUEST: u32 = 1 << 26;
+    /// The client gets its keyspace events, shard messages, broadcast invalidations and MONITOR lines from another node.
+    pub const NO_LOCAL_EVENTS: u32 = 1 << 27;
+    /// The client waits for the reply to a forwarded request, so it is not idle.
+    pub const FORWARDING: u32 = 1 << 30;
+    /// Another client has redirected its invalidations to this client of the standalone port.
+    pub const TRACKING_TARGET: u32 = 1 << 31;
     /// Every flag with its letter, in the order of CLIENT LIST.
     pub const LETTERS: &[(u32, char)] = &[
         (MONITOR, 'O'),
@@ -173,6 +185,8 @@ pub struct Client {
     pub shard_channels: AtomicUsize,
     /// Memory used by subscription names and tracked prefixes, in bytes.
     pub interest_mem: AtomicUsize,
+    /// Memory of forwarded requests and their replies, in bytes.
+    pub relay_mem: AtomicUsize,
     /// Memory use as last counted by [`crate::client_memory`], in bytes.
     pub counted_memory: AtomicUsize,
     /// Id of the client that receives this client's invalidations, or 0 if they are not redirected.
@@ -247,6 +261,7 @@ impl Client {
             patterns: AtomicUsize::new(0),
             shard_channels: AtomicUsize::new(0),
             interest_mem: AtomicUsize::new(0),
+            relay_mem: AtomicUsize::new(0),
             counted_memory: AtomicUsize::new(0),
             redirect: AtomicU64::new(0),
             multi: AtomicI64::new(-1),
@@ -334,8 +349,11 @@ impl Client {
         on(flag::TRACKING) && !on(flag::TRACKING_BCAST) && wanted
     }
 
-    /// Returns `true` if the peer is on this machine.
+    /// Returns `true` if the peer is on this machine. A guest never is, because its address refers to another node.
     pub fn is_local(&self) -> bool {
+        if self.has_flag(flag::GUEST) {
+            return false;
+        }
         self.has_flag(flag::UNIX)
             || self
                 .addr
@@ -373,10 +391,12 @@ impl Client {
         self.query_buffer.load(Ordering::Relaxed) + self.output.load(Ordering::Relaxed) + self.state_bytes()
     }
 
-    /// Returns the bytes of queued commands, watched keys, subscriptions and tracked prefixes.
+    /// Returns the bytes of queued commands, watched keys, subscriptions, tracked prefixes and forwarded requests.
     #[inline]
     pub fn state_bytes(&self) -> usize {
-        self.multi_mem.load(Ordering::Relaxed) + self.interest_mem.load(Ordering::Relaxed)
+        self.multi_mem.load(Ordering::Relaxed)
+            + self.interest_mem.load(Ordering::Relaxed)
+            + self.relay_mem.load(Ordering::Relaxed)
     }
 
     /// Adds the size of `name` to the client's memory use, or subtracts it if `more` is false. `name` is a subscribed
@@ -408,13 +428,14 @@ impl Client {
     /// Appends bytes to the mailbox and wakes the connection. Closes the connection if the
     /// mailbox exceeds its limit, so that a slow reader cannot use unbounded memory.
     pub fn send(&self, bytes: &[u8]) {
-        self.send_reply(bytes, true);
+        self.append_mail(Message::Push, bytes, true);
+        self.waker.wake();
     }
 
     /// Sends a Pub/Sub message, like [`Client::send`]. The publishers that are ready on this thread run before the
     /// connection is woken, so that it sends their messages with one system call.
     pub fn send_published(&self, bytes: &[u8]) {
-        if self.append_mail(bytes, true)
+        if self.append_mail(Message::Push, bytes, true)
             && let Some(waker) = self.waker.take()
         {
             holdfast_base_threads::event_loop::wake_after_ready_tasks(waker);
@@ -426,12 +447,12 @@ impl Client {
     /// Set `tells_of_writes` if the reply may contain the result of a write. Such a reply always waits until the write
     /// is durable. Other replies stop waiting if the disk fails.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
-        self.append_mail(bytes, tells_of_writes);
+        self.append_mail(Message::Reply, bytes, tells_of_writes);
         self.waker.wake();
     }
 
     /// Returns `true` if the mailbox was empty. Otherwise the sender of its first message wakes the connection.
-    fn append_mail(&self, bytes: &[u8], tells_of_writes: bool) -> bool {
+    fn append_mail(&self, message: Message, bytes: &[u8], tells_of_writes: bool) -> bool {
         // A replica's link sends only the log, so nothing would ever take the message.
         if self.has_flag(flag::REPLICA) {
             return false;
@@ -445,10 +466,19 @@ impl Client {
             return false;
         }
         let was_empty = mail.bytes.is_empty();
-        mail.bytes.extend_from_slice(bytes);
+        self.write_message(&mut mail.bytes, message, bytes);
         mail.tells_of_writes |= tells_of_writes;
         self.has_mail.store(true, Ordering::Release);
         was_empty
+    }
+
+    /// Appends `bytes` to this client's output `out`. For a guest, a header precedes them.
+    #[inline]
+    pub fn write_message(&self, out: &mut Vec<u8>, message: Message, bytes: &[u8]) {
+        if self.has_flag(flag::GUEST) {
+            out.extend_from_slice(&message.header(bytes.len()));
+        }
+        out.extend_from_slice(bytes);
     }
 
     /// Limits the combined size of the mailbox and the unsent output, in bytes. This is the hard limit; 0 disables it.
@@ -561,6 +591,11 @@ impl Clients {
     pub fn handshake(&self) -> Handshake<'_> {
         self.count.fetch_add(1, Ordering::Relaxed);
         Handshake(&self.count)
+    }
+
+    /// Makes the ids continue at a random number below 2^52. They then differ from those of other nodes and earlier runs.
+    pub fn randomize_ids(&self) {
+        self.next_id.store(rand::random::<u64>() >> 12, Ordering::Relaxed);
     }
 
     /// Allocates an id for a new connection.

@@ -25,6 +25,9 @@ pub trait DefinitionKeeper: Debug + Send + Sync {
     /// locks, because a graph need not match the keys exactly.
     fn save_graphs(&self) -> GraphChunks;
 
+    /// Returns `true` if the prefix of an index matches the key. The caller may hold shard locks.
+    fn covers(&self, db: u32, key: &[u8]) -> bool;
+
     /// Installs definitions that [`Self::save`] returned. Must be called after every load of keys, even if `commands`
     /// is empty, because change listeners are not told about loaded keys. Does not lock shards.
     ///
@@ -68,6 +71,11 @@ impl SavedDefinitions {
             Some(keeper) => keeper.save_graphs(),
             None => Box::new(std::iter::empty()),
         }
+    }
+
+    /// Calls [`DefinitionKeeper::covers`].
+    pub fn covers(&self, db: u32, key: &[u8]) -> bool {
+        self.0.get().is_some_and(|keeper| keeper.covers(db, key))
     }
 
     /// Calls [`DefinitionKeeper::load`].

@@ -9,7 +9,7 @@ use holdfast_config::Config;
 use holdfast_storage::defrag::{DefragCounts, DefragPass};
 use holdfast_storage::keyspace::Keyspace;
 
-use crate::memory;
+use crate::{cold, memory};
 
 /// Delay before the next pass if the last pass moved few allocations. In that case, the remaining fragmentation is
 /// outside the keyspace, so another pass would not help.
@@ -19,6 +19,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const LOW_HIT_PERCENT: u64 = 1;
 /// Maximum time spent on defragmentation in one tick. The other periodic jobs cannot run during this time.
 const MAX_WORK_PER_TICK: Duration = Duration::from_millis(100);
+
+/// The highest effective `active-defrag-ignore-bytes` while values go cold.
+const MAX_IGNORED_WITH_COLD_BYTES: u64 = 4 << 20;
 
 /// The defragmentation fields of INFO.
 #[derive(Debug, Default)]
@@ -82,7 +85,8 @@ impl DefragJob {
     /// Does one step of defragmentation: starts, continues or ends a pass over the keyspace. `pause` is how long the
     /// caller sleeps between two calls.
     pub fn tick(&mut self, keyspace: &Keyspace, config: &Config, stats: &DefragStats, pause: Duration) {
-        if !config.activedefrag() {
+        // Values that go cold leave holes, so the resident set would not fall without this.
+        if !config.activedefrag() && !cold::is_enabled(config) {
             return self.stop(stats, None);
         }
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
@@ -154,8 +158,13 @@ fn excess_fragmentation_percent(config: &Config) -> Option<i64> {
     let figures = memory::figures();
     let wasted = figures.active.saturating_sub(figures.allocated);
     let percent = (wasted * 100).checked_div(figures.allocated)? as i64;
-    let is_excessive =
-        wasted >= config.active_defrag_ignore_bytes() && percent >= config.active_defrag_threshold_lower();
+    let ignored = match cold::is_enabled(config) {
+        true => config
+            .active_defrag_ignore_bytes()
+            .min(MAX_IGNORED_WITH_COLD_BYTES),
+        false => config.active_defrag_ignore_bytes(),
+    };
+    let is_excessive = wasted >= ignored && percent >= config.active_defrag_threshold_lower();
     is_excessive.then_some(percent)
 }
 

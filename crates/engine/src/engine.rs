@@ -44,10 +44,12 @@ use crate::changes::Listeners;
 use crate::client::{Client, Clients};
 use crate::client_memory::ClientMemory;
 use crate::clock::Clock;
+use crate::cold::ColdValues;
 use crate::definitions::SavedDefinitions;
 use crate::gate::Gate;
 use crate::observe::Observe;
 use crate::pubsub::PubSub;
+use crate::receipts::Receipts;
 use crate::reclaim::Reclaim;
 use crate::role::Role;
 use crate::routing::SlotRouting;
@@ -69,6 +71,8 @@ pub const UNREAD_LOG_BYTES: usize = 64 << 10;
 pub struct Engine {
     /// The data.
     pub keyspace: Keyspace,
+    /// The values that are compressed or on disk.
+    pub cold: ColdValues,
     /// The configuration.
     pub config: Config,
     /// The replication log.
@@ -101,6 +105,8 @@ pub struct Engine {
     pub role: Role,
     /// The slot ownership state, used to route commands. Set once, in cluster mode only.
     pub routing: OnceLock<Arc<SlotRouting>>,
+    /// The replies to recent forwarded writes.
+    pub receipts: Receipts,
     /// The listeners that are notified of data changes.
     pub listeners: Listeners,
     /// The definitions of search indexes, which snapshots include.
@@ -154,6 +160,7 @@ impl Engine {
         let rows = ThreadRows::new(threads);
         let (reclaim, garbage) = Reclaim::new();
         let databases = match config.cluster_enabled() {
+            true if config.has_standalone_port() => config.cluster_databases().max(config.databases()),
             true => config.cluster_databases(),
             false => config.databases(),
         };
@@ -170,6 +177,7 @@ impl Engine {
         let waits = Waits::new(&keyspace.slow_commands);
         let engine = Self {
             keyspace,
+            cold: ColdValues::default(),
             log,
             clients: Clients::default(),
             client_memory: ClientMemory::default(),
@@ -184,6 +192,7 @@ impl Engine {
             activity: Activity::new(rows.count()),
             role: Role::default(),
             routing: OnceLock::new(),
+            receipts: Receipts::default(),
             listeners,
             definitions: SavedDefinitions::default(),
             shutdown_since: Mutex::default(),

@@ -8,15 +8,18 @@ pub mod record;
 
 pub use change::{Change, ChangeKind, report_changes_now};
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Ctx, Handler, KeyWait, Outcome};
+use holdfast_commands::error::CmdError;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::{Flags, KeyFlags};
 use holdfast_replication_log::LogRecord;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
-use holdfast_storage::data::{Data, OnExpired};
+use holdfast_storage::cold::ColdRead;
+use holdfast_storage::data::{Data, OnExpired, WarmError};
 use holdfast_storage::effects::RemovalCause;
 use holdfast_storage::evict::{EvictionRules, NoVictim};
 use holdfast_storage::keyspace::{HashedKey, KeyHash, Locked};
@@ -24,12 +27,12 @@ use smallvec::SmallVec;
 
 use self::record::CommandEnd;
 use crate::admission::{Denial, Moment, Requester, admit};
-use crate::blocking;
 use crate::changes::ReportPoint;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::worker::{Source, Transaction, Worker};
+use crate::{blocking, cold, receipts};
 
 /// The caller's context for a data command.
 #[derive(Clone, Copy, Debug)]
@@ -38,14 +41,25 @@ pub struct Caller<'a> {
     pub db: u32,
     /// Whether the command may block on keys.
     pub may_block: bool,
+    /// Whether the command may run again later, when its values have been read from disk.
+    pub may_wait_for_disk: bool,
     /// Whether to leave access times unchanged.
     pub no_touch: bool,
     /// The keys whose hashes have already been computed.
     pub known: &'a [HashedKey<'a>],
 }
 
-/// Runs a data command on its locked shards, writes its reply and propagates its effects. If the command must block,
-/// writes no reply and returns the keys to wait for.
+/// The reason why a data command has written no reply.
+#[derive(Debug)]
+pub enum Suspension {
+    /// The command blocks on these keys.
+    Keys(KeyWait),
+    /// The command must run again when these reads have finished.
+    Disk(Vec<Arc<dyn ColdRead>>),
+}
+
+/// Runs a data command on its locked shards, writes its reply and propagates its effects. If the command must wait,
+/// writes no reply and returns the reason.
 pub fn run_locked(
     w: &mut Worker,
     caller: &Caller<'_>,
@@ -53,7 +67,7 @@ pub fn run_locked(
     handler: Handler,
     args: Args<'_>,
     locked: &mut Locked<'_>,
-) -> Option<Box<KeyWait>> {
+) -> Option<Box<Suspension>> {
     let began = record::begin(w);
     let mark = w.reply.mark();
     let mut ended = CommandEnd {
@@ -98,13 +112,23 @@ pub fn run_locked(
         in_script: w.meter.in_script,
         memory: Default::default(),
     };
-    let result = handler(&mut ctx, args);
+    let may_be_cold = w.engine.keyspace.may_have_cold_values();
+    let result = match may_be_cold {
+        false => handler(&mut ctx, args),
+        true => cold::command::run_warm(&w.engine, &mut ctx, caller, entry, handler, args),
+    };
     drop(ctx.memory);
     let wait = match result {
         Ok(Outcome::Done) => None,
         unusual => block_or_fail(w, unusual, mark, &mut ended),
     };
     change.commit_command(w, locked, caller.db, args);
+    if may_be_cold {
+        cold::command::settle(w, caller.db, entry, &args.frame(), locked);
+        if let Some(Suspension::Disk(_)) = wait.as_deref() {
+            return wait;
+        }
+    }
     match entry.keys {
         // This command locked and released the shards one at a time, so we do not know which writes it saw. Delay its
         // reply until every write logged so far is durable.
@@ -131,17 +155,24 @@ fn deny(w: &mut Worker, denial: Denial, entry: &CommandEntry) {
     w.engine.stats.command(w.id, entry.id).reject();
 }
 
-/// Handles a handler's result. Returns the keys to wait for, or replaces the reply at `mark` with the error.
+/// Handles a handler's result. Returns what to wait for, or replaces the reply at `mark` with the error.
 #[cold]
 fn block_or_fail(
     w: &mut Worker,
     result: CmdResult,
     mark: ReplyMark,
     ended: &mut CommandEnd<'_>,
-) -> Option<Box<KeyWait>> {
+) -> Option<Box<Suspension>> {
     match result {
         Ok(Outcome::Done) => None,
-        Ok(Outcome::Block(wait)) => Some(Box::new(wait)),
+        Ok(Outcome::Block(wait)) => Some(Box::new(Suspension::Keys(wait))),
+        Err(CmdError::Cold(WarmError::Pending)) => {
+            let effects = &mut w.command.effects;
+            (effects.hits, effects.misses) = (0, 0); // the next attempt counts them
+            Some(Box::new(Suspension::Disk(std::mem::take(
+                &mut effects.warming.reads,
+            ))))
+        }
         Err(error) => {
             w.reply.truncate_to(mark);
             let text = error.to_string();
@@ -207,6 +238,9 @@ fn propagate(w: &mut Worker, command: Option<(u32, Args<'_>)>, is_write: bool) {
 #[inline(never)]
 fn log_command(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     w.log_buf.clear();
+    if w.command.transaction.is_none() && receipts::is_due(w) {
+        return log_with_receipt(w, db, args, is_write);
+    }
     match w.command.propagation.rewritten() {
         None if is_write => match args.frame().raw() {
             Some(raw) => w.log_buf.extend_from_slice(raw),
@@ -230,6 +264,14 @@ fn log_command(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
             w.command.propagation.rewritten().map_or(1, |(_, count)| count),
         );
     }
+}
+
+/// Logs a forwarded command as a transaction, which then includes its receipt.
+#[inline(never)]
+fn log_with_receipt(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
+    w.command.transaction = Some(Transaction::default());
+    log_command(w, db, args, is_write);
+    log_transaction(w);
 }
 
 /// Appends a server command to the replication log unchanged. Used for commands that change state outside the keyspace.
@@ -349,8 +391,9 @@ fn append_transaction(w: &mut Worker, commands: &[(u32, Vec<u8>)], count: usize)
         return; // the server became a replica during this transaction
     }
     let mut db = *first_db;
+    let is_block = count > 1 || receipts::is_due(w);
     w.log_buf.clear();
-    if count > 1 {
+    if is_block {
         encode_command(&mut w.log_buf, &[b"MULTI"]);
     }
     for (d, bytes) in commands {
@@ -360,10 +403,14 @@ fn append_transaction(w: &mut Worker, commands: &[(u32, Vec<u8>)], count: usize)
         }
         w.log_buf.extend_from_slice(bytes);
     }
-    if count > 1 {
+    let receipt = receipts::issue(w);
+    if is_block {
         encode_command(&mut w.log_buf, &[b"EXEC"]);
     }
     w.command.written_to = w.log.append_block(*first_db, db, &w.log_buf);
+    if let Some(receipt) = receipt {
+        receipt.store(w);
+    }
     w.record_read_dependency(w.command.written_to);
     w.logged = true;
 }
@@ -483,7 +530,7 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
 /// Removes up to [`EXPIRE_BATCH`] expired keys from one chunk of a shard's hash table. The caller must hold no locks.
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = w.engine_handle();
-    let mut locked = engine.keyspace.lock_one(shard);
+    let mut locked = engine.keyspace.lock_for_step(shard);
     // Call `may_expire` while the shard is locked. A role change needs all shard locks, so the server cannot become a
     // replica between this check and the removal of the keys.
     if !may_expire(w) {

@@ -286,11 +286,23 @@ impl Gate {
     }
 
     /// Closes the connections whose replies are waiting for replicas, because the replicas may never catch up.
-    pub fn disconnect_waiting(&self) {
-        if self.counts(GateSource::InSyncReplicas) {
-            let has = self.has[GateSource::InSyncReplicas as usize].load(Ordering::Acquire);
-            let waits = |offset, client: &Client| offset > has && !client.has_flag(flag::NO_REPLICATION_ACKS);
-            self.take(waits).iter().for_each(|client| client.kill());
+    ///
+    /// The standalone port hides an outage unless it `is_long`. Its own clients keep waiting until then. A guest always
+    /// ends, but its client stays connected, and its entry node repeats the requests.
+    pub fn disconnect_waiting(&self, is_long: bool) {
+        if !self.counts(GateSource::InSyncReplicas) {
+            return;
+        }
+        let has = self.has[GateSource::InSyncReplicas as usize].load(Ordering::Acquire);
+        let ends = |offset, client: &Client| {
+            let is_patient = client.has_flag(flag::STANDALONE) && !client.has_flag(flag::GUEST) && !is_long;
+            offset > has && !client.has_flag(flag::NO_REPLICATION_ACKS) && !is_patient
+        };
+        for client in self.take(ends) {
+            if client.has_flag(flag::GUEST) {
+                client.set_flag(flag::MAILBOX_INVALID, true);
+            }
+            client.kill();
         }
     }
 
@@ -579,8 +591,13 @@ mod tests {
         assert!(gate.open_for(&reads, 0).allows_reply(9, false));
         assert!(!gate.open_for(&writes, 0).allows_reply(9, true));
         assert!(!gate.wait(0, 9, &writes));
-        gate.disconnect_waiting();
-        assert!(writes.is_killed() && !reads.is_killed());
+        let standalone = client(3);
+        standalone.set_flag(flag::STANDALONE, true);
+        assert!(!gate.wait(0, 9, &standalone));
+        gate.disconnect_waiting(false);
+        assert!(writes.is_killed() && !reads.is_killed() && !standalone.is_killed());
+        gate.disconnect_waiting(true);
+        assert!(standalone.is_killed());
     }
 
     #[test]

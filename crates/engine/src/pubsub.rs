@@ -12,7 +12,7 @@ use holdfast_resp::{Proto, Reply};
 use holdfast_storage::glob;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::client::Client;
+use crate::client::{Client, flag};
 
 type Listeners = HashMap<u64, Arc<Client>>;
 type ByName = HashMap<Box<[u8]>, Listeners>;
@@ -148,20 +148,31 @@ impl PubSub {
     }
 
     /// Sends a message to the subscribers of the channel and of matching patterns. Returns the number of messages sent.
+    ///
+    /// A guest only counts, because its client gets the message from the node that it is connected to.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
+        self.publish_except(flag::GUEST, channel, message)
+    }
+
+    /// Publishes a keyspace event. Unlike other messages, it is not sent to the other nodes, so guests get it too.
+    pub fn publish_event(&self, channel: &[u8], message: &[u8]) {
+        self.publish_except(flag::NO_LOCAL_EVENTS, channel, message);
+    }
+
+    fn publish_except(&self, skipped_flag: u32, channel: &[u8], message: &[u8]) -> usize {
         if !self.is_used() {
             return 0;
         }
         // Hold the partition's lock until the pattern subscribers have the message too. This ensures that all
         // subscribers receive a channel's messages in the same order. See `Channels`.
         let part = self.channels.part(channel);
-        let mut sent = part
-            .get(channel)
-            .map_or(0, |all| deliver(all, &[b"message", channel, message]));
+        let mut sent = part.get(channel).map_or(0, |all| {
+            deliver(all, skipped_flag, &[b"message", channel, message])
+        });
         if self.pattern_subscriptions.load(Ordering::Relaxed) > 0 {
             for (pattern, listeners) in self.patterns.read().iter() {
                 if glob::matches(pattern, channel, false) {
-                    sent += deliver(listeners, &[b"pmessage", pattern, channel, message]);
+                    sent += deliver(listeners, skipped_flag, &[b"pmessage", pattern, channel, message]);
                 }
             }
         }
@@ -175,8 +186,9 @@ impl PubSub {
             return 0;
         }
         let part = self.sharded.part(channel);
-        part.get(channel)
-            .map_or(0, |all| deliver(all, &[b"smessage", channel, message]))
+        part.get(channel).map_or(0, |all| {
+            deliver(all, flag::NO_LOCAL_EVENTS, &[b"smessage", channel, message])
+        })
     }
 
     /// Returns the active channels that match `pattern`, or all of them if it is `None`.
@@ -242,10 +254,10 @@ impl PubSub {
     }
 }
 
-/// Puts a message in each subscriber's mailbox and returns the number of subscribers.
-fn deliver(listeners: &Listeners, words: &[&[u8]]) -> usize {
+/// Puts a message in the mailbox of each subscriber without `skipped_flag`. Returns the number of all subscribers.
+fn deliver(listeners: &Listeners, skipped_flag: u32, words: &[&[u8]]) -> usize {
     let mut texts = Texts::default();
-    for client in listeners.values() {
+    for client in listeners.values().filter(|client| !client.has_flag(skipped_flag)) {
         client.send_published(texts.get(client, |r| {
             r.push(words.len());
             words.iter().for_each(|word| r.bulk(word));

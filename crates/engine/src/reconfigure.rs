@@ -7,7 +7,7 @@ use holdfast_base_net::tls::PreparedTls;
 use holdfast_base_os::logging;
 use holdfast_config::{Param, SetError, Update};
 
-use crate::Engine;
+use crate::{Engine, cold};
 
 /// Adds the engine's effects to `update`.
 ///
@@ -39,6 +39,7 @@ pub fn prepare<'a>(engine: &'a Engine, update: &mut Update<'a>) -> Result<(), Se
         engine.update_budgets();
         engine.client_memory.note_all(&engine.clients);
     });
+    update.on_commit(cold::DIRECTIVES, || cold::configure(engine));
     update.on_commit(&[Param::AcllogMaxLen], || {
         engine.acl.log.lock().trim(engine.config.acllog_max_len())
     });

@@ -110,6 +110,14 @@ impl CommandEntry {
         self.is_any(Flags::WRITE.or(Flags::MAY_REPLICATE))
     }
 
+    /// Returns `true` if the command reads or changes whole databases, like KEYS and FLUSHALL.
+    pub fn uses_all_keys(&self) -> bool {
+        matches!(
+            (self.run, self.keys),
+            (Run::Data(_), KeyPlan::All | KeyPlan::ShardByShard)
+        ) && self.spec.keys.is_empty()
+    }
+
     /// Returns this command, such as EVAL, with the flags that follow from its script's flags. Admission then treats a
     /// script that may write like any write command, and a `no-writes` script like a read.
     pub fn for_script(&'static self, script: ScriptFlags) -> &'static Self {
@@ -207,7 +215,9 @@ pub struct Registry {
     renamed: OnceLock<Names>,
     /// Top-level commands, sorted by name.
     top: Vec<&'static CommandEntry>,
-    /// Commands and subcommands, indexed by id.
+    /// The commands of the sentinel port, by name. Other clients and ACL rules do not know them.
+    sentinel: Names,
+    /// Commands and subcommands, indexed by id. Those of the sentinel port come last.
     by_id: Vec<&'static CommandEntry>,
 }
 
@@ -261,7 +271,8 @@ impl Registry {
             .map(|c| (c.spec, c.cost, Run::Data(c.run)))
             .collect();
         specs.extend(server_commands);
-        specs.sort_by_key(|(s, ..)| s.name);
+        let is_for_sentinel = |spec: &Spec| spec.flags.has(Flags::ONLY_SENTINEL);
+        specs.sort_by_key(|(s, ..)| (is_for_sentinel(s), s.name));
         let mut by_id: Vec<&'static CommandEntry> = Vec::new();
         let mut entry = |spec: &'static Spec, cost: Cost, run, subs| {
             let entry = CommandEntry {
@@ -281,23 +292,28 @@ impl Registry {
             by_id.push(entry);
             entry
         };
-        let mut by_name = Names::default();
+        let (mut by_name, mut sentinel) = (Names::default(), Names::default());
         let mut top = Vec::new();
         for &(spec, cost, run) in specs.iter().filter(|(s, ..)| !s.name.contains('|')) {
             let prefix = format!("{}|", spec.name);
             let subs = specs
                 .iter()
-                .filter(|(s, ..)| s.name.starts_with(&prefix))
+                .filter(|(s, ..)| s.name.starts_with(&prefix) && is_for_sentinel(s) == is_for_sentinel(spec))
                 .map(|&(s, c, r)| entry(s, c, r, Vec::new()))
                 .collect();
             let e = entry(spec, cost, run, subs);
-            by_name.insert(spec.name.as_bytes(), e);
-            top.push(e);
+            if is_for_sentinel(spec) {
+                sentinel.insert(spec.name.as_bytes(), e);
+            } else {
+                by_name.insert(spec.name.as_bytes(), e);
+                top.push(e);
+            }
         }
         Self {
             renamed: OnceLock::new(),
             by_name,
             top,
+            sentinel,
             by_id,
         }
     }
@@ -350,6 +366,14 @@ impl Registry {
     #[inline]
     pub fn resolve(&self, frame: &Frame<'_>) -> Result<&'static CommandEntry, LookupError> {
         resolve_in(self.called(), frame)
+    }
+
+    /// Looks up the command or subcommand for a request on the sentinel port.
+    pub(crate) fn resolve_for_sentinel(
+        &self,
+        frame: &Frame<'_>,
+    ) -> Result<&'static CommandEntry, LookupError> {
+        resolve_in(&self.sentinel, frame)
     }
 
     /// Looks up the next command in a pipeline. Returns `None` if it is unknown. Pipelines often repeat one command, so

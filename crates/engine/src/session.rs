@@ -8,10 +8,13 @@ mod delay;
 mod dispatch;
 mod login;
 mod multi;
+pub mod relay;
 mod request;
 mod run;
+mod sentinel;
 mod watched;
 
+pub use channels::ChannelKind;
 pub use multi::Multi;
 pub use request::{CommandRunner, ServerCommands, ServerError, ServerRequest, ServerResult};
 
@@ -54,11 +57,12 @@ pub enum Flow {
 }
 
 /// A [`Flow`] that fits in a register. `None` stands for `Flow::Continue`.
-type Interruption = Option<Box<Flow>>;
+pub type Interruption = Option<Box<Flow>>;
 
 impl Flow {
+    /// Returns this flow in its small form.
     #[inline]
-    fn into_interruption(self) -> Interruption {
+    pub fn into_interruption(self) -> Interruption {
         match self {
             Self::Continue => None,
             other => Some(Box::new(other)),
@@ -99,19 +103,22 @@ pub struct Watching {
     pub keys: BTreeMap<(u32, Box<[u8]>), i64>,
     /// Set when a watched key changes.
     pub dirty: Option<WatchFlag>,
+    /// For a client of the standalone port: the slot of the first watched key, on whichever node.
+    pub slot: Option<u16>,
 }
 
 /// A command with the data that is looked up before it runs.
 #[derive(Debug)]
-struct Plan<'a> {
+pub struct Plan<'a> {
     /// A reference to the engine that is shared by the whole batch. Cloning the `Arc` instead would cost two atomic
     /// operations per command.
     engine: &'a Engine,
-    frame: &'a Frame<'a>,
+    /// The command's arguments.
+    pub frame: &'a Frame<'a>,
     /// `None` if the command is unknown.
-    found: Option<&'static CommandEntry>,
+    pub found: Option<&'static CommandEntry>,
     /// The key of a single-key command. For other commands, the arguments that are probably keys.
-    keys: &'a [HashedKey<'a>],
+    pub keys: &'a [HashedKey<'a>],
 }
 
 /// The private state of one connection.
@@ -139,6 +146,8 @@ pub struct Session {
     pub watching: Watching,
     /// The CLIENT REPLY mode.
     pub replies: Replies,
+    /// The values that are being read from disk for this client.
+    pub(crate) reads: crate::cold::command::SessionReads,
     /// True if CLIENT TRACKING is on.
     pub tracks: bool,
     /// The log offset that this client's next WAIT will wait for. It starts at 0. After a write command, it is the
@@ -177,6 +186,16 @@ pub struct Session {
     pub readonly: bool,
     /// The import state, if this client is the source of a slot migration.
     pub importing: Option<Box<Importing>>,
+    /// True if the client uses the standalone port, on this node or through another one.
+    pub is_standalone: bool,
+    /// Decides where the commands of such a client run. It is taken out while it runs.
+    pub relay: Option<Box<dyn relay::Relay>>,
+    /// True if the client uses the sentinel port. It has a relay too, which calls [`Self::run_as_sentinel`].
+    pub is_sentinel: bool,
+    /// True if such a client has given a password. That does not log it in as a user.
+    pub has_sentinel_login: bool,
+    /// Why the running command must run elsewhere. See [`Self::run_here`].
+    refusal: Option<relay::Refusal>,
 }
 
 impl Session {
@@ -196,6 +215,7 @@ impl Session {
             multi: None,
             watching: Watching::default(),
             replies: Replies::On,
+            reads: Default::default(),
             tracks: false,
             seen_to: 0,
             wrote_in: None,
@@ -213,6 +233,11 @@ impl Session {
             asking: false,
             readonly: false,
             importing: None,
+            is_standalone: false,
+            relay: None,
+            is_sentinel: false,
+            has_sentinel_login: false,
+            refusal: None,
         }
     }
 
@@ -260,6 +285,7 @@ impl Session {
 
     /// Releases all server state associated with a closing connection.
     pub fn close(&mut self) {
+        self.with_relay(|relay, session| relay.close(session));
         self.discard();
         self.unsubscribe_all();
         self.untrack();

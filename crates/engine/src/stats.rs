@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::defrag::DefragStats;
+use crate::memory::{MemoryCharge, size_class};
 use crate::observe::histogram::{Distribution, Histogram};
 use crate::registry::{CommandEntry, Registry, Run};
 
@@ -76,6 +77,8 @@ counters! {
     acl_denied_keys,
     /// Commands denied because the user may not access a channel.
     acl_denied_channels,
+    /// Requests and calls of scripts on the standalone port that would fail with several shards.
+    cross_slot,
     /// Objects freed in the background.
     lazyfreed,
     /// Time that data commands waited for the locks of their keys, in ns.
@@ -94,7 +97,22 @@ pub struct CommandRow {
     failed: AtomicU64,
     nanos: AtomicU64,
     /// The latency histogram, allocated on the first sample.
-    times: OnceLock<Box<Histogram>>,
+    times: OnceLock<Box<Uncounted<Histogram>>>,
+}
+
+/// Statistics of one thread. They do not count toward `maxmemory`, because more threads would otherwise evict more keys.
+#[derive(Debug)]
+struct Uncounted<T> {
+    value: T,
+    _charge: MemoryCharge,
+}
+
+impl<T> Uncounted<T> {
+    #[cold]
+    fn new(value: T, bytes: usize) -> Box<Self> {
+        let _charge = MemoryCharge::for_thread(size_class(bytes));
+        Box::new(Self { value, _charge })
+    }
 }
 
 /// A command's counters summed over all threads.
@@ -120,7 +138,8 @@ impl CommandRow {
             bump(&self.failed, 1);
         }
         if tracked {
-            self.times.get_or_init(Box::default).record(nanos);
+            let create = || Uncounted::new(Histogram::default(), size_of::<Uncounted<Histogram>>());
+            self.times.get_or_init(create).value.record(nanos);
         }
     }
 
@@ -159,7 +178,7 @@ const MAX_ERROR_CODE_BYTES: usize = 31;
 pub struct Stats {
     rows: Box<[Row]>,
     /// A thread's counters are created by its first command, because most of the threads never run one.
-    commands: Box<[OnceLock<Box<[CommandRow]>>]>,
+    commands: Box<[OnceLock<Uncounted<Vec<CommandRow>>>]>,
     errors: Box<[Errors]>,
     /// The index of an additional row for blocked commands, which any thread may end. The lock keeps them from updating
     /// the row at the same time.
@@ -210,11 +229,11 @@ impl Stats {
     #[inline]
     pub fn command(&self, row: usize, id: usize) -> &CommandRow {
         let create = || {
-            (0..Registry::get().count())
-                .map(|_| CommandRow::default())
-                .collect()
+            let count = Registry::get().count();
+            let rows = (0..count).map(|_| CommandRow::default()).collect();
+            *Uncounted::new(rows, count * size_of::<CommandRow>())
         };
-        &self.commands[row].get_or_init(create)[id]
+        &self.commands[row].get_or_init(create).value[id]
     }
 
     /// Records the end of a blocked command that is answered without running again. `error` is its error reply, if any.
@@ -234,7 +253,9 @@ impl Stats {
 
     /// Returns the command counters of each thread that has any.
     fn command_rows(&self) -> impl Iterator<Item = &[CommandRow]> {
-        self.commands.iter().filter_map(|row| row.get().map(|row| &**row))
+        self.commands
+            .iter()
+            .filter_map(|row| row.get().map(|row| &row.value[..]))
     }
 
     /// Returns a command's counters summed over all threads.
@@ -258,7 +279,7 @@ impl Stats {
     pub fn times(&self, id: usize) -> Distribution {
         let mut sum = Distribution::default();
         let rows = self.command_rows().filter_map(|row| row[id].times.get());
-        rows.for_each(|times| sum.add(times));
+        rows.for_each(|times| sum.add(&times.value));
         sum
     }
 
@@ -266,7 +287,7 @@ impl Stats {
     pub fn all_times(&self) -> Distribution {
         let mut sum = Distribution::default();
         let rows = self.command_rows().flatten().filter_map(|row| row.times.get());
-        rows.for_each(|times| sum.add(times));
+        rows.for_each(|times| sum.add(&times.value));
         sum
     }
 
@@ -360,7 +381,7 @@ impl Stats {
             cell.store(0, Ordering::Relaxed);
         }
         let times = self.command_rows().flatten().filter_map(|row| row.times.get());
-        times.for_each(|times| times.clear());
+        times.for_each(|times| times.value.clear());
         self.errors.iter().for_each(|errors| errors.lock().clear());
         self.errors_off.store(false, Ordering::Relaxed);
     }

@@ -34,7 +34,7 @@ use table::TrackingTable;
 pub use prefixes::Collision;
 
 /// The channel on which RESP2 clients receive redirected invalidations.
-const CHANNEL: &[u8] = b"__redis__:invalidate";
+pub const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// The options of CLIENT TRACKING ON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -216,7 +216,8 @@ impl Tracking {
                 .forget(key, |ids| notify_readers(clients, key, ids, Some(by)));
         }
         self.prefixes.each_group(keys, |client, keys| {
-            if !client.has_flag(flag::TRACKING_NOLOOP) || client.id != by {
+            let own = client.has_flag(flag::TRACKING_NOLOOP) && client.id == by;
+            if !own && !client.has_flag(flag::NO_LOCAL_EVENTS) {
                 send(clients, client, Some(keys));
             }
         });
@@ -226,7 +227,7 @@ impl Tracking {
     pub fn forget_all(&self, clients: &Clients) {
         self.table.clear(|| {
             for client in clients.all() {
-                if client.has_flag(flag::TRACKING) {
+                if client.has_flag(flag::TRACKING) && !client.has_flag(flag::NO_LOCAL_EVENTS) {
                     send(clients, &client, None);
                 }
             }
@@ -242,6 +243,33 @@ impl Tracking {
             items,
             prefixes: self.prefixes.count(),
         }
+    }
+}
+
+/// Tells the target of a client's redirected invalidations that it needs them from every primary. Only the standalone port
+/// calls this.
+pub fn note_target(clients: &Clients, client: &Client) {
+    if let Some(target) = clients.get(client.redirect.load(Ordering::Relaxed)) {
+        target.set_flag(flag::TRACKING_TARGET, true);
+        target.waker.wake();
+    }
+}
+
+/// Invalidates all keys of a client that may have missed invalidations, its own or those of others. `has_channel` is
+/// true if the client is subscribed to [`CHANNEL`].
+pub fn invalidate_all(clients: &Clients, client: &Client, has_channel: bool) {
+    let redirect = client.redirect.load(Ordering::Relaxed);
+    if has_channel || (client.has_flag(flag::TRACKING_TARGET) && is_resp3(client)) {
+        client.send(&message(
+            if is_resp3(client) {
+                Proto::Resp3
+            } else {
+                Proto::Resp2
+            },
+            None,
+        ));
+    } else if client.has_flag(flag::TRACKING) && (redirect == 0 || clients.get(redirect).is_some()) {
+        send(clients, client, None);
     }
 }
 

@@ -21,6 +21,10 @@ pub enum WaitReason {
     /// Eviction has fallen behind. Never sleeps: the command runs again once the other connections have had their turn,
     /// because each attempt evicts keys.
     Eviction,
+    /// Memory is full while values move to disk. Woken when there is room, or when no more values can move.
+    Cooling,
+    /// Values are being read from disk. Each read wakes only the sessions that hold it. The timeout is that of a read.
+    Disk,
     /// A slow command has the keys (ADR 0038). Woken when any narrowed lock ends, and when the keyspace is no longer
     /// congested.
     SlowCommand,
@@ -36,6 +40,9 @@ pub enum WaitReason {
     Replication,
     /// A search index is being built. Woken when a build completes, and when the catalog is replaced.
     Index,
+    /// Earlier requests of the client have been forwarded and must be answered first. Never woken: the connection runs
+    /// the command again when its relay allows it.
+    Relay,
     /// CLIENT PAUSE, FAILOVER, CLUSTER FAILOVER or a shutdown has paused the command. Woken when one of them ends. The
     /// timeout is the rest of CLIENT PAUSE. Must be the last variant, because [`Waits::wake_all`] skips it.
     Pause,

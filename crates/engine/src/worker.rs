@@ -23,7 +23,9 @@ use rand::rngs::SmallRng;
 use crate::client::Client;
 use crate::clock::SteadyClock;
 use crate::engine::eviction::Headroom;
+use crate::memory::MemoryCharge;
 use crate::observe::Meter;
+use crate::receipts::PendingReceipt;
 use crate::routing::router::Router;
 use crate::stats::Counters;
 use crate::{Engine, crash, memory};
@@ -97,6 +99,8 @@ pub struct Worker {
     in_batch: bool,
     /// Sequence number of the latest batch of commands.
     batches: u64,
+    /// Keeps the buffers above from counting toward `maxmemory`. A server with many threads would evict more otherwise.
+    buffers: MemoryCharge,
 }
 
 /// A thread's copy of the directives that commands read. [`Worker::refresh`] updates it.
@@ -116,6 +120,8 @@ pub struct Settings {
     pub policy: EvictionPolicy,
     /// `tracking-table-max-keys`, 0 for no limit.
     pub tracking_max_keys: usize,
+    /// `cool-after-every-command`.
+    pub cools_after_every_command: bool,
     /// `import-mode`.
     pub(crate) import_mode: bool,
 }
@@ -146,6 +152,11 @@ pub struct RunningCommand {
 }
 
 impl RunningCommand {
+    /// Replaces the receipt that is logged with the next write. Returns the previous one, unless it has been logged.
+    pub fn replace_receipt(&mut self, receipt: Option<PendingReceipt>) -> Option<PendingReceipt> {
+        std::mem::replace(&mut self.issuer.receipt, receipt)
+    }
+
     /// Discards the state left over from a command that panicked.
     fn forget(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
@@ -171,6 +182,8 @@ pub(crate) struct Issuer {
     pub import_source: bool,
     /// True if the command was blocked and is now running again.
     pub resumed: bool,
+    /// The receipt to log with the request's writes, if it was forwarded. Logging takes it.
+    pub receipt: Option<PendingReceipt>,
 }
 
 /// The log entries produced by the commands of an EXEC.
@@ -222,7 +235,7 @@ impl std::ops::Deref for LocalEngine {
 
 thread_local! {
     static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
-    static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER]);
+    static READ: RefCell<(Vec<u8>, MemoryCharge)> = RefCell::new((vec![0; READ_BUFFER], MemoryCharge::for_thread(READ_BUFFER)));
 }
 
 impl Worker {
@@ -256,6 +269,7 @@ impl Worker {
             router,
             in_batch: false,
             batches: 0,
+            buffers: MemoryCharge::for_thread(0),
         };
         w.begin_batch();
         w.in_batch = false;
@@ -275,7 +289,7 @@ impl Worker {
     /// Panics if no worker is installed.
     pub fn with<R>(f: impl FnOnce(&mut Self, &mut [u8]) -> R) -> R {
         WORKER.with_borrow_mut(|w| {
-            READ.with_borrow_mut(|r| f(w.as_mut().expect("connections run on threads with a worker"), r))
+            READ.with_borrow_mut(|(r, _)| f(w.as_mut().expect("connections run on threads with a worker"), r))
         })
     }
 
@@ -348,6 +362,7 @@ impl Worker {
         self.reply.take_truncated();
         self.command.forget();
         self.meter.in_script = false;
+        self.settings.version = None; // a relay changes some limits while a command runs
     }
 
     /// Enables the recording of changed keys for the next command, if a listener needs them. The command's shards must
@@ -404,8 +419,14 @@ impl Worker {
             self.log_buf = Vec::new();
         }
         self.reply.release();
-        self.command.propagation.shrink(MAX_KEPT_BUFFER_BYTES);
-        self.command.effects.shrink(MAX_KEPT_BUFFER_BYTES);
+        let kept_bytes = self.command.propagation.shrink(MAX_KEPT_BUFFER_BYTES)
+            + self.command.effects.shrink(MAX_KEPT_BUFFER_BYTES)
+            + self.log_buf.capacity()
+            + self.reply.capacity()
+            + self.evictor.memory();
+        if kept_bytes as u64 != self.buffers.bytes() {
+            self.buffers.set(kept_bytes as u64);
+        }
         self.engine.stats.add(self.id, &mut self.counters);
         self.engine.activity.note_batch(self.id, 0);
         memory::publish();

@@ -127,11 +127,11 @@ pub fn save_all(
     path: &Path,
     temporary: &Path,
     mut file: FileWriter,
-    mut fill: impl FnMut(&mut FileWriter) -> bool,
+    mut fill: impl FnMut(&mut FileWriter) -> io::Result<bool>,
 ) -> io::Result<()> {
     replace(fs, path, temporary, |out| {
         let mut out = Writeback::new(out, true);
-        while fill(&mut file) {
+        while fill(&mut file)? {
             if file.pending() >= WRITE_BUFFER_BYTES {
                 file.drain(|bytes| out.write(bytes))?;
             }

@@ -240,10 +240,10 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
     let path = path(persistence);
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
         let Some((shard, db)) = places.next() else {
-            return false;
+            return Ok(false);
         };
-        holdfast_storage::snapshot::write_all(locked.shard_ref(shard), db, file);
-        true
+        let written = holdfast_storage::snapshot::write_all(locked.shard_ref(shard), db, file);
+        written.map(|()| true).map_err(std::io::Error::other)
     });
     match saved {
         Ok(()) => {
@@ -297,13 +297,15 @@ pub fn cron(persistence: &Arc<Persistence>) {
     let changes = changes(persistence);
     let since_save = seconds_since(&saving.saved_at_ms);
     let may_retry = !saving.last_failed() || seconds_since(&saving.tried_at_ms) > RETRY_DELAY_S;
+    // A save reads all values from disk, so saves may take only a tenth of the time.
+    let has_rested = !persistence.engine.cold.tier.has_disk() || since_save >= 9 * saving.last_duration_s();
     let due = persistence
         .engine
         .config
         .save_points()
         .into_iter()
         .find(|point| changes >= point.changes.max(1) && since_save > point.seconds as i64)
-        .filter(|_| may_retry);
+        .filter(|_| may_retry && has_rested);
     if due.is_none() && !scheduled {
         return;
     }

@@ -16,6 +16,7 @@ use holdfast_engine::definitions::{DEFINITIONS_AUX_FIELD, GRAPH_AUX_FIELD};
 use holdfast_engine::{REDIS_VERSION, VERSION, memory};
 use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::RdbFormat;
+use holdfast_rdb::envelope::Codec;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_replication_log::SnapshotContent;
 use holdfast_storage::keyspace::Locked;
@@ -272,6 +273,18 @@ pub struct HeaderOptions {
     pub content: SnapshotContent,
     /// The log offset, and the database selected at that offset.
     pub place: Option<(u64, u32)>,
+    /// Who reads the snapshot.
+    pub audience: Audience,
+}
+
+/// The reader of a snapshot, which decides how it is compressed.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Audience {
+    /// A file or backup. It follows `rdbcompression`.
+    #[default]
+    File,
+    /// Replicas, with the codec that they have negotiated.
+    Replicas(Option<Codec>),
 }
 
 /// Starts a snapshot of the current data. The caller must hold no locks.
@@ -357,7 +370,15 @@ pub fn begin_file(
     if format.dialect() != dialect {
         tracing::warn!("Ignoring 'rdb-dialect valkey' to keep all data: the snapshot uses {format}");
     }
-    let mut file = FileWriter::new(config.rdbcompression(), config.rdbchecksum(), format, clocks);
+    let (compression, checked) = (config.rdbcompression(), config.rdbchecksum());
+    let codec = match notes.audience {
+        Audience::File => compression.codec(),
+        Audience::Replicas(codec) => codec,
+    };
+    let mut file = match codec {
+        Some(codec) => FileWriter::compressed(codec, checked, format, clocks),
+        None => FileWriter::new(compression.compresses_strings(), checked, format, clocks),
+    };
     file.aux("redis-ver", REDIS_VERSION.as_bytes());
     file.aux("redis-bits", usize::BITS.to_string().as_bytes());
     file.aux(

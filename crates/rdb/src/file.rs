@@ -9,6 +9,8 @@
 //!   [0xFC ms | 0xFD s] [0xF8 idle] [0xF9 freq] type key value
 //!   0xFF + file checksum, 8 bytes            since version 5; 0 means that none was computed
 //! ```
+//!
+//! All of this may be compressed, inside an [envelope](crate::envelope).
 
 mod raw;
 mod read;
@@ -20,6 +22,15 @@ mod write;
 pub use raw::{Decoded, Raw, RawBatch, RawValue};
 pub use read::{FileError, FileReader, RdbItem, RdbRecord};
 pub use write::{Clocks, FileWriter};
+
+/// Number of bytes that [`is_snapshot`] needs.
+pub const MAGIC_BYTES: u64 = 6;
+
+/// Returns `true` if a file with these first bytes is an RDB, compressed or not.
+pub fn is_snapshot(beginning: &[u8]) -> bool {
+    let magics: [&[u8]; 3] = [b"REDIS", b"VALKEY", crate::envelope::MAGIC];
+    magics.iter().any(|magic| beginning.starts_with(magic))
+}
 
 mod op {
     /// Lists the slots that were being imported when the file was saved. This opcode comes from Valkey.

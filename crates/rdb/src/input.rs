@@ -116,6 +116,16 @@ impl<R: Read> StreamInput<R> {
         Ok(&self.buffer[taken])
     }
 
+    /// Returns the underlying stream.
+    pub(crate) fn stream(&self) -> &R {
+        &self.stream
+    }
+
+    /// Returns the underlying stream.
+    pub(crate) fn stream_mut(&mut self) -> &mut R {
+        &mut self.stream
+    }
+
     /// Returns the unconsumed buffered bytes and the underlying stream.
     pub fn into_rest(self) -> (Vec<u8>, R) {
         (self.buffer[self.from..self.to].to_vec(), self.stream)

@@ -47,6 +47,7 @@ pub fn type_of(value: ValueRef<'_>, format: RdbFormat) -> Type {
         ValueRef::Zset(_) => Type::Zset2,
         ValueRef::Stream(_) => format.stream_type(),
         ValueRef::Extension(value) => extension::codec_of(value.kind()).rdb_type,
+        ValueRef::Cold(cold) => cold.unexpected(),
     }
 }
 
@@ -65,6 +66,7 @@ pub fn write_value<W: Write>(w: &mut RdbWriter<W>, value: ValueRef<'_>, format: 
         ValueRef::Zset(value) => zset::write(w, value),
         ValueRef::Stream(value) => stream::write(w, value, format.stream_type()),
         ValueRef::Extension(value) => extension::write(w, value),
+        ValueRef::Cold(cold) => cold.unexpected(),
     }
 }
 

@@ -31,6 +31,10 @@ pub struct Introduction {
     /// True if the replica announced `capa promotable`. This means two things: Sentinel may promote the replica, and
     /// the replica holds data from this server. That data may predate this server's last restart.
     pub promotable: bool,
+    /// True if the replica accepts a snapshot and a stream that are compressed with LZ4 (`capa lz4`).
+    pub lz4: bool,
+    /// True if the replica accepts a snapshot and a stream that are compressed with Zstandard (`capa zstd`).
+    pub zstd: bool,
     /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,
     /// The requested snapshot contents (`rdb-filter-only`).
@@ -109,6 +113,8 @@ impl Introduction {
             b"capa" if value.eq_ignore_ascii_case(b"eof") => self.eof = true,
             b"capa" if value.eq_ignore_ascii_case(b"psync2") => self.psync2 = true,
             b"capa" if value.eq_ignore_ascii_case(b"promotable") => self.promotable = true,
+            b"capa" if value.eq_ignore_ascii_case(b"lz4") => self.lz4 = true,
+            b"capa" if value.eq_ignore_ascii_case(b"zstd") => self.zstd = true,
             // Ignore the version and unknown capabilities, because newer replicas may announce additional capabilities.
             b"capa" | b"version" => {}
             b"rdb-only" => {
@@ -181,6 +187,7 @@ mod tests {
             ("capa", "EOF"),
             ("capa", "psync2"),
             ("capa", "promotable"),
+            ("capa", "lz4"),
             ("capa", "something-new"),
             ("rdb-only", "1"),
             ("rdb-filter-only", "functions"),
@@ -198,6 +205,8 @@ mod tests {
             ip: Some("10.0.0.7".into()),
             eof: true,
             psync2: true,
+            lz4: true,
+            zstd: false,
             promotable: true,
             rdb_only: true,
             content: SnapshotContent::Functions,

@@ -317,6 +317,7 @@ impl World {
             wanted,
             fails_over: false,
             promotable: false,
+            codecs: Vec::new(),
         });
         let (mut lines, mut reader) = (LineBuffer::default(), None);
         loop {

@@ -196,7 +196,14 @@ impl Primary {
         let steady_ms = replication.engine.steady_ms();
         let client = Arc::clone(&session.client);
         let who = session.introduction.take().map(|who| *who).unwrap_or_default();
-        let replica = Arc::new(AttachedReplica::new(Arc::clone(&client), who, is_old, steady_ms));
+        let codecs = replication.engine.config.repl_compression().codecs();
+        let replica = Arc::new(AttachedReplica::new(
+            Arc::clone(&client),
+            who,
+            is_old,
+            codecs,
+            steady_ms,
+        ));
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;

@@ -10,6 +10,7 @@
 //! of the data, so the locks must come from [`holdfast_engine::Engine::lock_all_applied`].
 
 pub(crate) mod divergence;
+mod format;
 mod intake;
 mod mirror;
 mod primary_link;
@@ -429,7 +430,9 @@ fn unblock_all(replication: &Replication, all: &mut Locked<'_>) {
     const TEXT: &str =
         "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
     for client in replication.engine.clients.all() {
-        if let Some(waiter) = client.waiter() {
+        if let Some(waiter) = client.waiter()
+            && !blocking::refuse(&replication.engine, Some(all), &waiter)
+        {
             let mut reply = Reply::new(Vec::new(), waiter.proto);
             let redirect = client
                 .follows_redirects()

@@ -79,6 +79,13 @@ pub enum Proto {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplyMark(usize);
 
+impl ReplyMark {
+    /// Returns the number of bytes before this position.
+    pub fn position(self) -> usize {
+        self.0
+    }
+}
+
 /// A placeholder for a length that is not known yet. Complete it with one of `Reply::finish_*`.
 #[derive(Debug)]
 #[must_use = "the reply is broken until its length is filled in"]
@@ -176,6 +183,11 @@ impl Reply {
     #[inline]
     pub fn take_truncated(&mut self) -> bool {
         std::mem::take(&mut self.is_cut)
+    }
+
+    /// Like [`Reply::take_truncated`], but keeps the flag.
+    pub fn is_truncated(&self) -> bool {
+        self.is_cut
     }
 
     #[inline]
@@ -288,6 +300,12 @@ impl Reply {
         self.buf.len() + self.shared_bytes
     }
 
+    /// Returns the size of the allocated buffer, in bytes.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.buf.capacity()
+    }
+
     /// Returns `true` if nothing has been written.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -318,6 +336,18 @@ impl Reply {
             self.shared_bytes -= bytes.len();
         }
         self.buf.truncate(mark.0 - self.shared_bytes);
+    }
+
+    /// Replaces the bytes at position `start`. They must have been written with [`Reply::raw`].
+    pub fn overwrite(&mut self, start: usize, bytes: &[u8]) {
+        let mut at = start;
+        for (position, shared) in &self.shared {
+            if *position >= at {
+                break;
+            }
+            at -= shared.len();
+        }
+        self.buf[at..at + bytes.len()].copy_from_slice(bytes);
     }
 
     /// Appends encoded bytes as they are.

@@ -94,15 +94,35 @@ base.xpcall = function(...)
   end))
 end
 
--- Options that would affect the collector after this script ends are ignored.
-local collects = { collect = true, count = true, step = true }
+-- The collector's settings last for one script, because the next script may belong to another client.
+local DEFAULT_PAUSE, DEFAULT_STEPMUL = 200, 200
+-- With a shorter pause, each allocation can run a whole collection, also in library functions that cannot be aborted.
+local MIN_PAUSE = 110
+local is_collector_changed = false
+local function reset_collector()
+  collectgarbage("setpause", DEFAULT_PAUSE)
+  collectgarbage("setstepmul", DEFAULT_STEPMUL)
+  collectgarbage("restart")
+  collectgarbage("collect") -- otherwise, scripts that each stop the collector would pile up their garbage
+  is_collector_changed = false
+end
+
+local changes_collector = {
+  collect = false, count = false, step = false, restart = false, stop = true, setpause = true, setstepmul = true,
+}
 base.collectgarbage = function(what, n)
   if what == nil then what = "collect" end
-  if what == "stop" or what == "restart" or what == "setpause" or what == "setstepmul" then return 0 end
-  if not collects[what] then
+  if changes_collector[what] == nil then
     error("bad argument #1 to 'collectgarbage' (invalid option '" .. tostring(what) .. "')", 2)
   end
-  return collectgarbage(what, n)
+  if changes_collector[what] then is_collector_changed = true end
+  local result = collectgarbage(what, n)
+  if what == "setpause" then
+    -- Read the pause back, because its conversion to a C integer can overflow.
+    local pause = collectgarbage("setpause", MIN_PAUSE)
+    if pause > MIN_PAUSE then collectgarbage("setpause", pause) end
+  end
+  return result
 end
 
 -- The Lua compiler cannot be interrupted, and takes quadratic time on chains of `or` and `elseif`. Long sources are
@@ -307,6 +327,7 @@ return {
   compile = compile,
   -- Runs a compiled script. Returns true and its result, or false and {text, source, line, counted}.
   run = function(f, keys, argv)
+    if is_collector_changed then reset_collector() end
     setreadonly(eval_env, false)
     eval_env.KEYS, eval_env.ARGV = keys, argv
     setreadonly(eval_env, true)
@@ -319,10 +340,12 @@ return {
   end,
   -- Runs a function of a library.
   call = function(f, keys, argv)
+    if is_collector_changed then reset_collector() end
     return xpcall(function() return f(keys, argv) end, handler)
   end,
   -- Runs a library's code, which registers its functions.
   load = function(f)
+    if is_collector_changed then reset_collector() end
     return xpcall(f, handler)
   end,
   -- Replaces the globals of functions, before and after `load`.

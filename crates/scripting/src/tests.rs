@@ -254,6 +254,36 @@ fn decoders_keep_to_the_memory_limit() {
     }
 }
 
+#[test]
+fn collector_settings_last_for_one_script() {
+    let vm = vm();
+    let eval = |source: &str| eval_on(&vm, &mut Strings::default(), source);
+    let keeps_garbage = "local before = collectgarbage('count')
+        for i = 1, 100000 do local garbage = {} end
+        return collectgarbage('count') - before > 4000 and 1 or 0";
+    let (yes, no) = (eval("return 1"), eval("return 0"));
+    assert_eq!(eval(&format!("collectgarbage('stop') {keeps_garbage}")), yes);
+    assert_eq!(
+        eval("collectgarbage('stop') return collectgarbage('count') > 4000 and 1 or 0"),
+        no
+    );
+    assert_eq!(eval(keeps_garbage), no);
+    assert_eq!(
+        eval(&format!(
+            "collectgarbage('stop') collectgarbage('restart') {keeps_garbage}"
+        )),
+        no
+    );
+    eval("collectgarbage('setpause', 500) collectgarbage('setstepmul', 500) error('failed')");
+    assert_eq!(
+        eval(
+            "local c = collectgarbage
+            return {c('setpause', 150), c('setpause', 0), c('setpause', 1), c('setstepmul', 300), c('setstepmul', 1)}"
+        ),
+        eval("return {200, 150, 110, 200, 300}")
+    );
+}
+
 /// Checks that the build uses vendor/lua-src. The sandbox never passes such a reader to Lua.
 #[test]
 fn the_parser_keeps_the_chunk_name_during_a_collection() {

@@ -130,6 +130,17 @@ impl VectorIndex {
         search.scan(count, f64::INFINITY)
     }
 
+    /// Returns the result of [`Self::nearest`] without using the graph. `count` must not be 0.
+    pub(crate) fn exactly_nearest(
+        &self,
+        query: &[u8],
+        count: usize,
+        among: Option<&RoaringBitmap>,
+        deadline: &QueryDeadline,
+    ) -> Result<Vec<(u32, f64)>, QueryTimeout> {
+        VectorSearch::new(&self.space, &self.table, query, among, deadline).scan(count, f64::INFINITY)
+    }
+
     /// Returns the documents within `radius` with their distances, in any order.
     pub(crate) fn within(
         &self,

@@ -14,13 +14,14 @@ use std::borrow::Cow;
 
 pub(crate) use characters::CharacterClass;
 pub use characters::{fold_case, fold_word};
+pub(crate) use language::other_spellings;
 pub use language::{Language, LanguageError, stem};
 pub use phonetic::phonetic_code;
 pub(crate) use separators::DEFAULT_SEPARATORS;
 pub use separators::WordSeparators;
 pub use stop_words::StopWords;
-pub(crate) use words::{QueryWord, has_unicode_boundary, is_unspaced, query_words};
-pub use words::{TextToken, TokenPlacement, tokenize};
+pub(crate) use words::{QueryWord, has_word_boundary, is_unspaced, next_word_boundary, query_words};
+pub use words::{TextToken, TokenPlacement, tokenize, try_tokenize};
 
 /// Calls `emit` for each tag of `text`, case-folded unless the field is case-sensitive.
 ///

@@ -8,11 +8,12 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
-use crate::analysis::{Language, TextToken, TokenPlacement, is_unspaced, phonetic_code, stem, tokenize};
+use crate::analysis::{Language, TextToken, TokenPlacement, is_unspaced, phonetic_code, stem, try_tokenize};
+use crate::matching::edit_distance;
 use crate::schema::{FieldId, IndexDefinition, SchemaFieldKind, TextOptions, has_characters};
-use crate::tree::{ParsedQuery, QueryNode, TermMatcher};
+use crate::tree::{ParsedQuery, Proximity, QueryNode, TermMatcher};
 use fragments::MatchedWord;
 
 /// Maximum length of a highlight tag or summary separator, in bytes. Commands must enforce it, because the output
@@ -74,8 +75,10 @@ pub struct Highlighter<'a> {
     /// Maps each word, stem or phonetic code in the query to the lists of fields in which it is searched.
     forms: HashMap<SearchedForm<'a>, Vec<&'a [FieldId]>>,
     patterns: Vec<(&'a TermMatcher, &'a [FieldId])>,
-    /// The lengths in bytes of the words in `forms` that documents have only in parts.
+    /// The lengths in bytes of the words and phrases in `forms` that documents have only in parts.
     joined_lengths: BTreeSet<usize>,
+    /// True if a phrase may match with other characters between its words. Its words are then marked separately.
+    has_unspaced_stop_words: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -83,6 +86,28 @@ enum SearchedForm<'a> {
     Word(Cow<'a, [u8]>),
     Stem(Cow<'a, [u8]>),
     Sound(Vec<u8>),
+    /// The characters of a phrase in a script without spaces.
+    Phrase(Cow<'a, [u8]>),
+}
+
+/// A value to highlight or summarize.
+#[derive(Clone, Copy, Debug)]
+pub struct FieldText<'t> {
+    /// `None` for a field that is not in the schema. Only TEXT fields can have matches.
+    pub field: Option<FieldId>,
+    /// The language of the document.
+    pub language: Language,
+    /// The field's value.
+    pub text: &'t [u8],
+}
+
+/// A match that may overlap others.
+struct MatchCandidate<'t> {
+    word: MatchedWord<'t>,
+    /// The position after the word.
+    end: usize,
+    /// 0 for a word of the query. For a pattern, it grows with the difference from the word.
+    distance: usize,
 }
 
 impl<'a> Highlighter<'a> {
@@ -94,6 +119,12 @@ impl<'a> Highlighter<'a> {
             forms: HashMap::new(),
             patterns: Vec::new(),
             joined_lengths: BTreeSet::new(),
+            has_unspaced_stop_words: definition
+                .stop_words
+                .custom()
+                .into_iter()
+                .flatten()
+                .any(|word| is_unspaced(word)),
         };
         highlighter.collect(&query.root);
         highlighter
@@ -101,18 +132,16 @@ impl<'a> Highlighter<'a> {
 
     /// Returns a field's text with tags around the matches, or its summary, or both.
     ///
-    /// `field` is `None` if the text comes from a field that is not in the schema. Only TEXT fields can have matches.
-    /// If there are no matches, the summary is the beginning of the text.
-    pub fn render(
+    /// If there are no matches, the summary is the beginning of the text. Calls `spend` for each word, and stops at its
+    /// first error.
+    pub fn render<E>(
         &self,
-        field: Option<FieldId>,
-        text: &[u8],
+        value: FieldText<'_>,
         tags: Option<&HighlightTags>,
         summary: Option<&SummaryOptions>,
-    ) -> Vec<u8> {
-        let matches = field
-            .map(|field| self.find_matches(field, text))
-            .unwrap_or_default();
+        spend: impl Fn() -> Result<(), E>,
+    ) -> Result<Vec<u8>, E> {
+        let (text, matches) = (value.text, self.find_matches(value, spend)?);
         let (mut output, separators) = (Vec::new(), &self.definition.separators);
         match summary {
             None => write_marked(
@@ -133,7 +162,7 @@ impl<'a> Highlighter<'a> {
                 }
             }
         }
-        output
+        Ok(output)
     }
 
     fn collect(&mut self, node: &'a QueryNode) {
@@ -143,6 +172,13 @@ impl<'a> Highlighter<'a> {
             self.joined_lengths.insert(word.len());
             self.forms
                 .entry(SearchedForm::Word(word.into()))
+                .or_default()
+                .push(fields);
+        } else if let Some((phrase, fields)) = unspaced_phrase(node).filter(|_| !self.has_unspaced_stop_words)
+        {
+            self.joined_lengths.insert(phrase.len());
+            self.forms
+                .entry(SearchedForm::Phrase(phrase.into()))
                 .or_default()
                 .push(fields);
         } else if !matches!(node, QueryNode::Not(_)) {
@@ -180,23 +216,37 @@ impl<'a> Highlighter<'a> {
         }
     }
 
-    fn find_matches<'t>(&self, field: FieldId, text: &'t [u8]) -> Vec<MatchedWord<'t>> {
-        let SchemaFieldKind::Text(options) = &self.definition.fields[usize::from(field)].kind else {
-            return Vec::new();
+    fn find_matches<'t, E>(
+        &self,
+        value: FieldText<'t>,
+        spend: impl Fn() -> Result<(), E>,
+    ) -> Result<Vec<MatchedWord<'t>>, E> {
+        let kind = value
+            .field
+            .map(|field| (field, &self.definition.fields[usize::from(field)].kind));
+        let Some((field, SchemaFieldKind::Text(options))) = kind else {
+            return Ok(Vec::new());
         };
         // Cache the result for each distinct word, because words repeat and stemming is slow.
         let mut known = HashMap::new();
         let mut work_left = MAX_PATTERN_WORK;
-        let (mut matches, mut position) = (Vec::new(), 0);
-        let mut run = CharacterRun::default();
-        tokenize(text, self.definition, |token| {
+        let (mut candidates, mut position) = (Vec::new(), 0);
+        let mut characters = CharacterRun::default();
+        let mut visit = |token: TextToken<'t>| {
+            spend()?;
             let end = position + usize::from(token.placement.width);
             if !self.joined_lengths.is_empty() && !token.placement.overlaps {
-                run.push(&token, position);
-                for &bytes in self.joined_lengths.range(..=run.folded.len().min(work_left)) {
+                characters.push(&token, position);
+                for &bytes in self
+                    .joined_lengths
+                    .range(..=characters.folded.len().min(work_left))
+                {
+                    spend()?;
                     work_left = work_left.saturating_sub(bytes);
-                    if let Some((word, start, position)) = run.ending(bytes)
-                        && self.matches_term(word, field, options)
+                    if let Some((joined, start, position)) = characters.ending(bytes)
+                        && (self.is_searched(SearchedForm::Phrase(joined.into()), field)
+                            || (bytes <= characters.unseparated_bytes
+                                && self.is_searched(SearchedForm::Word(joined.into()), field)))
                     {
                         // The term only ranks fragments, so its last character is enough.
                         let (term, range) = (token.term.clone(), start..token.range.end);
@@ -205,71 +255,124 @@ impl<'a> Highlighter<'a> {
                             range,
                             placement: TokenPlacement::NEXT,
                         };
-                        matches.push((MatchedWord { token, position }, end));
+                        candidates.push(MatchCandidate {
+                            word: MatchedWord { token, position },
+                            end,
+                            distance: 0,
+                        });
                     }
                 }
             }
             let next = if token.placement.overlaps { position } else { end };
-            if *known.entry(token.term.clone()).or_insert_with(|| {
-                self.matches_term(&token.term, field, options)
-                    || self.matches_pattern(&token.term, field, &mut work_left)
-            }) {
-                matches.push((MatchedWord { token, position }, end));
+            let distance = known.entry(token.term.clone()).or_insert_with(|| {
+                match self.matches_term(&token.term, field, options, value.language) {
+                    true => Some(0),
+                    false => self.pattern_distance(&token.term, field, &mut work_left),
+                }
+            });
+            if let Some(distance) = *distance {
+                candidates.push(MatchCandidate {
+                    word: MatchedWord { token, position },
+                    end,
+                    distance,
+                });
             }
             position = next;
-            ControlFlow::Continue(())
-        });
-        let mut matches = merge_overlaps(matches);
-        drop_stray_characters(&mut matches, text);
-        matches
+            Ok(())
+        };
+        try_tokenize(value.text, self.definition, &mut visit)?;
+        let mut matches = merge_overlaps(candidates);
+        drop_stray_characters(&mut matches, value.text);
+        Ok(matches)
     }
 
-    fn matches_term(&self, word: &[u8], field: FieldId, options: &TextOptions) -> bool {
-        let stemmed = || match self.definition.is_stemmed(word) {
-            true => stem(word, self.language),
-            false => word.into(),
-        };
-        let covers = |fields: &[FieldId]| fields.binary_search(&field).is_ok();
-        let is_searched = |form| {
-            self.forms
-                .get(&form)
-                .is_some_and(|lists| lists.iter().any(|fields| covers(fields)))
+    fn matches_term(&self, word: &[u8], field: FieldId, options: &TextOptions, language: Language) -> bool {
+        let is_searched = |form| self.is_searched(form, field);
+        let has_searched_stem = || {
+            is_searched(SearchedForm::Stem(word.into()))
+                || (self.definition.is_stemmed(word) && is_searched(SearchedForm::Stem(stem(word, language))))
         };
         is_searched(SearchedForm::Word(word.into()))
-            || (!options.no_stem && is_searched(SearchedForm::Stem(stemmed())))
+            || (!options.no_stem && has_searched_stem())
             || (options.phonetic.is_some()
                 && phonetic_code(word)
                     .map(SearchedForm::Sound)
                     .is_some_and(is_searched))
     }
 
-    fn matches_pattern(&self, word: &[u8], field: FieldId, work_left: &mut usize) -> bool {
-        self.patterns.iter().any(|(matcher, fields)| {
+    fn is_searched(&self, form: SearchedForm<'_>, field: FieldId) -> bool {
+        let lists = self.forms.get(&form);
+        lists.is_some_and(|lists| lists.iter().any(|fields| fields.binary_search(&field).is_ok()))
+    }
+
+    /// Returns the distance of `word` from the first pattern that it matches. The nearest word is the shortest one. For a
+    /// fuzzy term, it is the longest of those with the fewest edits.
+    fn pattern_distance(&self, word: &[u8], field: FieldId, work_left: &mut usize) -> Option<usize> {
+        let (matcher, _) = self.patterns.iter().find(|(matcher, fields)| {
             fields.binary_search(&field).is_ok() && {
                 *work_left = work_left.saturating_sub(matcher.work(word));
                 *work_left > 0 && matcher.matches(word)
             }
-        })
+        })?;
+        let TermMatcher::Fuzzy(term, limit) = matcher else {
+            return Some(word.len());
+        };
+        let edits = usize::from(edit_distance(term, word, *limit)?);
+        Some(((1 + edits) << u16::BITS) - word.len().min(u16::MAX.into()))
     }
 }
 
-/// The characters of the current run in a script without spaces.
+/// Returns the characters and the fields of `node` if it is a phrase in scripts without spaces. Its words may be single
+/// characters, which must not be marked wherever they occur.
+fn unspaced_phrase(node: &QueryNode) -> Option<(Vec<u8>, &[FieldId])> {
+    if let QueryNode::Text {
+        fields,
+        matcher: TermMatcher::Exact(term),
+    } = node
+    {
+        return is_unspaced(term).then(|| (term.to_vec(), &**fields));
+    }
+    let QueryNode::Intersection {
+        children,
+        proximity: Some(Proximity::PHRASE | Proximity::WORD),
+    } = node
+    else {
+        return None;
+    };
+    let mut parts = children.iter().map(unspaced_phrase);
+    let (mut phrase, fields) = parts.next()??;
+    for part in parts {
+        phrase.extend(part.filter(|(_, other)| *other == fields)?.0);
+    }
+    Some((phrase, fields))
+}
+
+/// The latest consecutive characters in scripts without spaces.
 #[derive(Default)]
 struct CharacterRun {
     folded: Vec<u8>,
     /// For each character: its offset in `folded`, its offset in the text, and its position.
     starts: Vec<(usize, usize, usize)>,
+    /// The length of the end of `folded` that has no separator in the text.
+    unseparated_bytes: usize,
 }
 
 impl CharacterRun {
-    /// Appends a character. Any other token ends the run.
+    /// Appends a character. Any other token with a position ends the run.
     fn push(&mut self, token: &TextToken<'_>, position: usize) {
-        if token.placement.starts_run || !is_unspaced(&token.term) {
+        if is_unspaced(&token.term) {
+            let before = if token.placement.starts_run {
+                0
+            } else {
+                self.unseparated_bytes
+            };
+            self.unseparated_bytes = before + token.term.len();
+            self.starts.push((self.folded.len(), token.range.start, position));
+            self.folded.extend_from_slice(&token.term);
+        } else if token.placement.width > 0 {
             self.folded.clear();
             self.starts.clear();
         }
-        self.starts.push((self.folded.len(), token.range.start, position));
-        self.folded.extend_from_slice(&token.term);
     }
 
     /// Returns the last `bytes` of the run, with their offset in the text and their position.
@@ -280,11 +383,20 @@ impl CharacterRun {
     }
 }
 
-/// Merges matches that overlap, and renumbers the positions so that each match takes one.
-fn merge_overlaps(mut matches: Vec<(MatchedWord<'_>, usize)>) -> Vec<MatchedWord<'_>> {
-    matches.sort_by_key(|(word, _)| word.token.range.start);
+/// Of two matches that overlap, keeps the nearer one, or merges them if they are equally near. Renumbers the positions so
+/// that each match takes one.
+fn merge_overlaps(mut candidates: Vec<MatchCandidate<'_>>) -> Vec<MatchedWord<'_>> {
+    candidates.sort_by_key(|candidate| candidate.word.token.range.start);
+    candidates.dedup_by(|next, kept| {
+        let competes =
+            next.word.token.range.start < kept.word.token.range.end && next.distance != kept.distance;
+        if competes && next.distance < kept.distance {
+            std::mem::swap(next, kept);
+        }
+        competes
+    });
     let (mut merged, mut previous_end) = (Vec::<MatchedWord<'_>>::new(), 0);
-    for (mut word, end) in matches {
+    for MatchCandidate { mut word, end, .. } in candidates {
         match merged.last_mut() {
             Some(last) if word.token.range.start < last.token.range.end => {
                 last.token.range.end = last.token.range.end.max(word.token.range.end);

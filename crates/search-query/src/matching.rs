@@ -51,13 +51,20 @@ impl TermMatcher {
 
     /// Returns `true` if `candidate`, a term from a text field, matches. Also compares stems and phonetic codes if the
     /// options in `field` allow it.
-    pub fn matches_in_field(&self, candidate: &[u8], field: &TextOptions, language: Language) -> bool {
+    pub fn matches_in_field(
+        &self,
+        candidate: &[u8],
+        field: &TextOptions,
+        query_language: Language,
+        document_language: Language,
+    ) -> bool {
         let Self::Expanded { term, phonetic, .. } = self else {
             return self.matches(candidate);
         };
         let sounds_alike = || phonetic_code(term).is_some_and(|code| Some(code) == phonetic_code(candidate));
         self.matches(candidate)
-            || (!field.no_stem && stem(term, language) == stem(candidate, language))
+            || (!field.no_stem
+                && [candidate, &stem(candidate, document_language)].contains(&&*stem(term, query_language)))
             || (*phonetic && field.phonetic.is_some() && sounds_alike())
     }
 
@@ -255,7 +262,7 @@ mod tests {
                 phonetic: phonetic.map(String::from),
                 suffix_trie: false,
             };
-            matcher.matches_in_field(term.as_bytes(), &field, Language::English)
+            matcher.matches_in_field(term.as_bytes(), &field, Language::English, Language::English)
         };
         assert!(matches("fone", false, None) && !matches("fone", true, None));
         assert!(matches("phones", true, Some("dm:en")) && !matches("phones", false, None));

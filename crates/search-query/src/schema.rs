@@ -129,6 +129,10 @@ pub struct VectorOptions {
     pub metric: DistanceMetric,
     /// The HNSW options, or `None` for a FLAT index.
     pub hnsw: Option<HnswOptions>,
+    /// INITIAL_CAP. Only FT.INFO uses it, because an index grows as needed.
+    pub initial_capacity: Option<usize>,
+    /// BLOCK_SIZE. Only FT.INFO uses it.
+    pub block_size: Option<usize>,
 }
 
 /// The type of a vector's components. All types are little-endian.

@@ -3,6 +3,7 @@
 //! Must not know: the query syntax, indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use crate::analysis::fold_word;
 
@@ -43,6 +44,14 @@ impl Synonyms {
         self.terms_by_group
             .iter()
             .map(|(group, terms)| (&**group, slices(terms).collect()))
+    }
+
+    /// Returns `true` if a member of any group starts with the folded `prefix`.
+    pub(crate) fn has_prefix(&self, prefix: &[u8]) -> bool {
+        let mut later = self
+            .groups_by_term
+            .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        later.next().is_some_and(|(term, _)| term.starts_with(prefix))
     }
 
     /// Returns the members of every group that contains the folded `term`, including `term` itself. A member may

@@ -123,6 +123,8 @@ pub struct KnnClause {
     pub count: usize,
     /// Overrides the field's EF_RUNTIME.
     pub ef_runtime: Option<usize>,
+    /// `HYBRID_POLICY ADHOC_BF`: the search compares every matching document instead of using the graph.
+    pub is_exact: bool,
     /// The name under which the distance is returned.
     pub distance_name: String,
 }

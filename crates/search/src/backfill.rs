@@ -10,18 +10,23 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use holdfast_engine::cold::command::read_keys;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, memory};
 use holdfast_search_index::RestoreStep;
+use holdfast_storage::cold::{ColdError, ColdRef};
 use holdfast_storage::keyspace::Locked;
+use parking_lot::Mutex;
 
 use crate::catalog::SearchCatalog;
 use crate::jobs::{JobProgress, SearchJob, SearchJobs};
 use crate::keeper::CatalogKeeper;
 use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
+use crate::progress::ShardCursor;
 
 /// Time limit for one step, which holds a shard's lock. A step always finishes its current key.
 const STEP_TIME: Duration = Duration::from_micros(250);
@@ -116,7 +121,7 @@ impl SearchJob for PartitionScan {
 }
 
 fn is_memory_full(engine: &Engine, maxmemory: u64) -> bool {
-    maxmemory > 0 && !engine.ignores_maxmemory() && engine.is_over(maxmemory)
+    maxmemory > 0 && !engine.ignores_maxmemory() && engine.lacks_room(maxmemory)
 }
 
 fn is_small(engine: &Engine, held: Option<&Locked<'_>>) -> bool {
@@ -137,7 +142,7 @@ fn with_shard<R>(
 ) -> R {
     match held {
         Some(locked) => f(locked),
-        None => f(&engine.keyspace.lock_one(shard)),
+        None => f(&engine.keyspace.lock_for_step(shard)),
     }
 }
 
@@ -168,6 +173,10 @@ fn scan_step(
     let Some(shard) = build.cursors[partition].lock().shard else {
         return JobProgress::Done;
     };
+    let reads_ahead = held.is_none() && engine.cold.tier.has_disk();
+    if reads_ahead {
+        read_next_values(engine, &build.cursors[partition]);
+    }
     with_shard(engine, held, shard, |locked| {
         // Check under the shard's lock, so that a cancelled scan cannot overwrite a document from a newer index
         // version.
@@ -183,6 +192,25 @@ fn scan_step(
             index.has_prefix_of(key)
         });
         while let Some(key) = cursor.keys.pop() {
+            // Wait for the disk without the lock if possible. Only a damaged value is given up, because other errors may pass.
+            let on_disk = locked.value_on_disk(INDEXED_DB, &key);
+            let read = on_disk.and_then(ColdRef::start_read);
+            let status = read.as_ref().map(|read| {
+                if reads_ahead {
+                    read.status()
+                } else {
+                    Poll::Ready(read.wait())
+                }
+            });
+            if !matches!(status, None | Some(Poll::Ready(Ok(()) | Err(ColdError::Damaged)))) {
+                cursor.keys.push(key);
+                cursor.reads.extend(read.filter(|_| reads_ahead));
+                return if reads_ahead {
+                    JobProgress::Running
+                } else {
+                    JobProgress::Waiting
+                };
+            }
             let hash = engine.keyspace.hash(&key);
             let max_bytes = key_budget(engine.command_memory_limit(), catalog.indexes_for(&key).count());
             let commit = index.documents().begin_commit(hash.slot);
@@ -197,12 +225,34 @@ fn scan_step(
                 break;
             }
         }
+        if cursor.keys.is_empty() {
+            cursor.reads = Vec::new();
+        }
         if !cursor.advance() {
             return JobProgress::Running;
         }
         build.finish_shard(partition);
         cursor.shard.map_or(JobProgress::Done, |_| JobProgress::Running)
     })
+}
+
+/// Reads the values of the next keys of a scan from disk. The caller must hold no locks.
+fn read_next_values(engine: &Engine, cursor: &Mutex<ShardCursor>) {
+    const RETRY_DELAY: Duration = Duration::from_millis(100);
+    let keys = cursor.lock().keys.clone();
+    let mut reads = read_keys(engine, INDEXED_DB, keys.iter().rev().map(|key| &**key));
+    let count = reads.len();
+    reads.retain(|read| {
+        !matches!(
+            read.status(),
+            Poll::Ready(Err(ColdError::Io(_) | ColdError::Timeout))
+        )
+    });
+    let has_failed = reads.len() < count;
+    cursor.lock().reads = reads;
+    if has_failed {
+        std::thread::sleep(RETRY_DELAY);
+    }
 }
 
 /// Continues to restore the graphs of a partition whose scan has ended.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use crate::entries::CatalogEntryKind::{Alias, Dictionary};
 use crate::entries::{CatalogEntries, DictionaryTerms, decode_dictionary};
@@ -17,6 +18,8 @@ pub struct SearchCatalog {
     indexes: BTreeMap<Vec<u8>, Arc<LiveIndex>>,
     dictionaries: BTreeMap<Vec<u8>, Arc<DictionaryTerms>>,
     by_prefix: PrefixTable<Arc<LiveIndex>>,
+    /// True if a transaction or script has published this catalog, and may still be running. It holds all shards.
+    pub(crate) is_provisional: AtomicBool,
 }
 
 impl SearchCatalog {
@@ -46,6 +49,7 @@ impl SearchCatalog {
         &self,
         entries: CatalogEntries,
         indexes: BTreeMap<Vec<u8>, Arc<LiveIndex>>,
+        is_provisional: bool,
     ) -> Self {
         let dictionaries = Dictionary
             .entries(&entries)
@@ -59,7 +63,21 @@ impl SearchCatalog {
             entries,
             indexes,
             dictionaries,
+            is_provisional: is_provisional.into(),
         }
+    }
+
+    /// Returns `true` if `name` has meant the same version of the same index in all catalogs since `earlier`. It compares
+    /// addresses, so it also notices a change that was undone.
+    pub(crate) fn has_kept_index(&self, earlier: &Self, name: &[u8]) -> bool {
+        let addresses = |catalog: &Self| {
+            let alias = catalog.entries.get(&Alias.entry_name(name));
+            (
+                catalog.index(name).map(Arc::as_ptr),
+                alias.map(|target| target.as_ptr()),
+            )
+        };
+        std::ptr::eq(self, earlier) || addresses(self) == addresses(earlier)
     }
 
     /// Finds an index by its name, ignoring aliases.

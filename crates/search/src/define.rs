@@ -23,7 +23,7 @@ use crate::distributed::changes;
 use crate::entries::CatalogEntries;
 use crate::live::{INDEXED_DB, LiveIndex};
 use crate::progress::BuildReason;
-use crate::service::{CATALOG_SHARD, SearchService, log_drop, permit, report_earlier_changes};
+use crate::service::{CATALOG_SHARD, SearchService, log_drop, permit};
 
 /// The handler of every command that changes the catalog.
 pub(crate) fn execute(
@@ -36,11 +36,9 @@ pub(crate) fn execute(
     if matches!(change.operation, CatalogOperation::Create { .. }) && request.session.db != INDEXED_DB {
         return Err(ServerError::new("Cannot create index on db != 0"));
     }
-    // An earlier FLUSHALL of the same transaction must take effect first.
-    report_earlier_changes(request);
     // Check and compute the change without a lock. Retry if another client changes the catalog in the meantime.
     loop {
-        let before = service.catalog();
+        let before = service.catalog_for(request)?;
         permit_change(request, args, &before, &change.operation)?;
         match service.keeper.cluster() {
             Some(cluster) if request.w.source == Source::Clients => {
@@ -120,10 +118,12 @@ fn commit(
 ) -> Result<bool, ServerError> {
     let (command, mut shards) = (request.entry, ShardSet::none());
     shards.add(CATALOG_SHARD);
+    let is_in_transaction = request.locked.is_some();
     request.with_shards(&shards, |_, w| {
         admit(Moment::Run, Requester::Any, w, command, &args.frame())
             .map_err(|denial| ServerError(denial.into_text()))?;
-        let update = service.keeper.lock();
+        let mut update = service.keeper.lock();
+        update.is_provisional = is_in_transaction;
         if !Arc::ptr_eq(&update.current, before) {
             return Ok(false);
         }

@@ -5,6 +5,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use holdfast_engine::cold::command::read_keys;
 use holdfast_engine::execute;
 use holdfast_engine::worker::Worker;
 use holdfast_search_index::SourceDocument;
@@ -110,10 +111,11 @@ impl KeyDeletion {
         let (engine, Some(shard)) = (w.engine_handle(), self.cursor.shard) else {
             return Ok(JobProgress::Done);
         };
-        let keys = self.next_keys(&engine.keyspace.lock_one(shard));
+        let keys = self.next_keys(&engine.keyspace.lock_for_step(shard));
         // Filter without holding the shard's lock, because the index lookup may have to wait for a running query.
         let keys = self.keep_indexed(keys, w);
-        let mut locked = engine.keyspace.lock_one(shard);
+        let _values = read_keys(&engine, INDEXED_DB, keys.iter().map(|key| &**key));
+        let mut locked = engine.keyspace.lock_for_step(shard);
         if engine.is_read_only() {
             return Err(DeletionInterrupted::ReadOnly);
         }

@@ -14,6 +14,7 @@ mod tasks;
 
 use std::fmt::Debug;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -40,19 +41,41 @@ pub type ClusterFuture<T> = Pin<Box<dyn Future<Output = Result<T, ServerError>> 
 /// A function that computes the effect of a command on the entries.
 pub type CatalogEdit = Box<dyn Fn(&CatalogEntries) -> Result<ChangeOutcome, ServerError> + Send + Sync>;
 
+/// How long to wait for the other nodes, and whether all must answer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AskTerms {
+    /// The time at which the coordinator stops waiting, if there is a limit.
+    pub deadline: Option<Instant>,
+    /// True if a node that cannot answer is left out. Otherwise it causes an error.
+    pub accepts_gaps: bool,
+}
+
+/// The encoded results of the nodes.
+#[derive(Debug, Default)]
+pub struct NodeResults {
+    /// One result per node that has answered.
+    pub parts: Vec<Bytes>,
+    /// True if some nodes or slots were left out.
+    pub lacks_nodes: bool,
+}
+
 /// The interface to the other nodes of a cluster. The `cluster` crate implements this trait.
 pub trait SearchCluster: Debug + Send + Sync {
     /// Changes the catalog on all nodes. `edit` is called again if another node commits a change first.
     fn define(self: Arc<Self>, edit: CatalogEdit) -> ClusterFuture<ChangeOutcome>;
 
     /// Passes `task` to [`SearchService::answer`] on each primary, possibly several times. Together, the results cover
-    /// each key exactly once. They are charged to the query budget. The task is cancelled if `client` is killed.
+    /// each key exactly once, or at most once if they lack nodes. They are charged to the query budget. The task is
+    /// cancelled if `client` is killed.
     fn ask_primaries(
         self: Arc<Self>,
         task: Vec<u8>,
-        deadline: Option<Instant>,
+        terms: AskTerms,
         client: Option<Arc<Client>>,
-    ) -> ClusterFuture<Vec<Bytes>>;
+    ) -> ClusterFuture<NodeResults>;
+
+    /// Passes `task` to [`SearchService::answer`] once on each replica.
+    fn ask_replicas(self: Arc<Self>, task: Vec<u8>, terms: AskTerms) -> ClusterFuture<NodeResults>;
 
     /// Returns `true` if the cluster has ever committed a definition. Definitions in snapshots and AOFs are then
     /// ignored.
@@ -84,6 +107,11 @@ impl SearchService {
         request: &mut ServerRequest<'_, '_>,
         args: Args<'_>,
     ) -> ServerResult {
+        if self.keeper.pending_drops.load(Ordering::SeqCst) > 0
+            && let Some(flow) = request.wait(WaitReason::Cluster, None)
+        {
+            return Ok(flow);
+        }
         if self
             .keeper
             .cluster()
@@ -107,11 +135,19 @@ impl SearchService {
     /// Returns the cluster to fan a query out to, or `None` if the query runs only on this server.
     pub(crate) fn cluster_to_ask(
         &self,
-        request: &ServerRequest<'_, '_>,
+        request: &mut ServerRequest<'_, '_>,
     ) -> Result<Option<Arc<dyn SearchCluster>>, ServerError> {
         match self.keeper.cluster() {
             Some(cluster) if request.may_wait() => Ok(Some(cluster)),
             Some(cluster) if !cluster.serves_all_keys() => Err(cannot_wait(request)),
+            // This would fail with several shards, so `standalone-cross-slot` applies.
+            Some(_) if request.session.is_standalone => {
+                if request.w.settings.limits.cluster {
+                    return Err(cannot_wait(request));
+                }
+                request.w.counters.cross_slot += 1;
+                Ok(None)
+            }
             Some(_) | None => Ok(None),
         }
     }

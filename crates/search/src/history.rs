@@ -20,8 +20,7 @@ use holdfast_base_threads::budget::{MemoryBudget, MemoryCharge};
 use holdfast_engine::Engine;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::PreImageObserver;
-use holdfast_storage::value::ValueRef;
-use holdfast_type_json::JsonDocument;
+use holdfast_storage::value::{ExtensionKind, Kind};
 use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
 
@@ -143,9 +142,7 @@ impl OldValueObserver {
 
 impl PreImageObserver for OldValueObserver {
     fn before_change(&self, db: u32, entry: &Entry) -> bool {
-        let value = entry.value();
-        let is_document = matches!(value, ValueRef::Hash(_))
-            || matches!(value, ValueRef::Extension(value) if JsonDocument::of(value).is_some());
+        let is_document = matches!(entry.kind(), Kind::Hash | Kind::Extension(ExtensionKind::Json));
         if db == INDEXED_DB
             && is_document
             && let Some(keeper) = self.keeper.upgrade()

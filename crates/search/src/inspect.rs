@@ -16,7 +16,7 @@ use crate::entries::CatalogError;
 use crate::live::LiveIndex;
 use crate::report::IndexReport;
 use crate::service::SearchCommand;
-use crate::service::{SearchService, permit, report_earlier_changes};
+use crate::service::{SearchService, permit};
 use crate::style::{catalog_error, uses_maps};
 
 /// The commands declared in this module.
@@ -118,7 +118,7 @@ const DICTDUMP: SearchCommand = SearchCommand {
 };
 
 fn list(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, _: Args<'_>) -> ServerResult {
-    let catalog = read_catalog(service, request);
+    let catalog = read_catalog(service, request)?;
     reply_with_set(
         &mut request.w.reply,
         catalog.indexes().map(|index| index.definition.name.as_bytes()),
@@ -126,17 +126,18 @@ fn list(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, _: Ar
 }
 
 fn info(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {
-    let index = open(service, request, args)?;
-    let mut scope = None;
+    let (index, _) = open(service, request, args)?;
+    let (mut scope, mut accepts_gaps) = (None, false);
     for position in 2..args.len() {
-        let is_option = |name: &&str| args.is(position, name);
-        // The reply is complete and consistent or else an error, which satisfies each of the four guarantees.
-        if !["ALLSHARDS", "SOMESHARDS", "CONSISTENT", "INCONSISTENT"]
-            .iter()
-            .any(is_option)
-        {
-            let named = ["local", "primary", "cluster"].into_iter().find(is_option);
-            scope = Some(named.ok_or_else(|| ServerError::new(CatalogError::UnknownArgument))?);
+        match &args.get(position).to_ascii_uppercase()[..] {
+            b"LOCAL" => scope = Some("local"),
+            b"PRIMARY" => scope = Some("primary"),
+            b"CLUSTER" => scope = Some("cluster"),
+            b"ALLSHARDS" => accepts_gaps = false,
+            b"SOMESHARDS" => accepts_gaps = true,
+            // Each node installs the coordinator's definitions before it answers, so every reply is consistent.
+            b"CONSISTENT" | b"INCONSISTENT" => {}
+            _ => return Err(ServerError::new(CatalogError::UnknownArgument)),
         }
     }
     if let (Some(scope @ ("primary" | "cluster")), None) = (scope, service.keeper.cluster()) {
@@ -148,10 +149,11 @@ fn info(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, args:
     if scope != Some("local")
         && let Some(cluster) = service.cluster_to_ask(request)?
     {
-        return queries::info(cluster, request, index, scope);
+        return queries::info(cluster, request, index, scope, accepts_gaps);
     }
     IndexReport::write_sum(
         vec![IndexReport::of(&index)],
+        false,
         &index.definition,
         None,
         &mut request.w.reply,
@@ -164,7 +166,7 @@ fn alias_list(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> ServerResult {
-    let (index, catalog) = (open(service, request, args)?, service.catalog());
+    let (index, catalog) = open(service, request, args)?;
     let name = index.definition.name.as_bytes();
     if name != args.get(1) {
         return Err(ServerError::new(CatalogError::UnknownIndex));
@@ -178,7 +180,7 @@ fn synonym_dump(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> ServerResult {
-    let index = open(service, request, args)?;
+    let (index, _) = open(service, request, args)?;
     let (terms, reply) = (index.synonyms.dump(), &mut request.w.reply);
     reply.map(terms.len());
     for (term, groups) in terms {
@@ -194,19 +196,21 @@ fn dictionary_dump(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> ServerResult {
-    let catalog = read_catalog(service, request);
+    let catalog = read_catalog(service, request)?;
     let terms = catalog.dictionary(args.get(1)).into_iter().flatten();
     reply_with_set(&mut request.w.reply, terms.map(Vec::as_slice))
 }
 
 /// Returns the current catalog, and delays the reply until its changes are durable.
-fn read_catalog(service: &SearchService, request: &mut ServerRequest<'_, '_>) -> Arc<SearchCatalog> {
-    report_earlier_changes(request);
-    let catalog = service.catalog();
+fn read_catalog(
+    service: &SearchService,
+    request: &mut ServerRequest<'_, '_>,
+) -> Result<Arc<SearchCatalog>, ServerError> {
+    let catalog = service.catalog_for(request)?;
     request
         .w
         .record_read_dependency(service.engine.log.last_change_offset());
-    catalog
+    Ok(catalog)
 }
 
 /// Finds the index that the first argument names. Unlike a query, this does not reset the timer of a TEMPORARY index.
@@ -214,8 +218,9 @@ fn open(
     service: &SearchService,
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
-) -> Result<Arc<LiveIndex>, ServerError> {
-    let index = read_catalog(service, request).index(args.get(1)).cloned();
+) -> Result<(Arc<LiveIndex>, Arc<SearchCatalog>), ServerError> {
+    let catalog = read_catalog(service, request)?;
+    let index = catalog.index(args.get(1)).cloned();
     let index = index.ok_or_else(|| {
         catalog_error(
             &CatalogError::UnknownIndex,
@@ -224,7 +229,7 @@ fn open(
         )
     })?;
     permit(request, (args, 1), &index.definition, KeyFlags::ACCESS)?;
-    Ok(index)
+    Ok((index, catalog))
 }
 
 fn reply_with_set<'a>(reply: &mut Reply, members: impl Iterator<Item = &'a [u8]>) -> ServerResult {

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
+use holdfast_engine::client::flag;
 use holdfast_engine::definitions::{DefinitionKeeper, DefinitionLoad, GraphChunks};
 use holdfast_engine::wait::WaitReason;
 use holdfast_search_index::SavedGraphs;
@@ -19,22 +20,27 @@ use smallvec::SmallVec;
 
 use crate::catalog::SearchCatalog;
 use crate::distributed::SearchCluster;
+use crate::distributed::changes;
 use crate::entries::{CatalogEntries, CatalogEntryKind};
 use crate::history::{self, OldValueObserver};
 use crate::jobs::SearchJobs;
 use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
 use crate::progress::BuildReason;
+use crate::run::{QueryError, lock_shard};
+use crate::service::CATALOG_SHARD;
 use crate::{backfill, saved};
 
 /// Owns the current catalog. It is registered with the engine as a change listener, and the engine keeps it alive.
 #[derive(Debug)]
 pub(crate) struct CatalogKeeper {
-    engine: Weak<Engine>,
+    pub engine: Weak<Engine>,
     this: Weak<Self>,
     pub jobs: Arc<SearchJobs>,
     pub observer: Arc<OldValueObserver>,
     /// Set on a cluster node, where definitions are added and removed only through the cluster.
     pub cluster: OnceLock<Weak<dyn SearchCluster>>,
+    /// The number of flushes whose definitions the cluster has yet to drop.
+    pub pending_drops: AtomicU64,
     /// The number of times that the indexed database has been flushed or replaced.
     data_version: AtomicU64,
     /// The lock for replacing the catalog. It holds the graphs of the last load, because a full sync creates the
@@ -54,6 +60,8 @@ struct ThreadCatalog(RwLock<Arc<SearchCatalog>>);
 pub(crate) struct CatalogUpdate<'k> {
     keeper: &'k CatalogKeeper,
     pub current: Arc<SearchCatalog>,
+    /// Set this if the caller holds all shards, and may make more changes before it unlocks them.
+    pub is_provisional: bool,
     graphs: MutexGuard<'k, SavedGraphs>,
 }
 
@@ -65,6 +73,7 @@ impl CatalogKeeper {
             jobs: Arc::default(),
             observer: OldValueObserver::new(Weak::clone(this)),
             cluster: OnceLock::new(),
+            pending_drops: AtomicU64::new(0),
             data_version: AtomicU64::new(0),
             changing: Mutex::default(),
             current: RwLock::default(),
@@ -81,12 +90,26 @@ impl CatalogKeeper {
         Arc::clone(&self.current.read())
     }
 
+    /// Returns a catalog that shows no part of a running transaction. May wait for that transaction, so the caller must
+    /// hold no shard lock.
+    pub(crate) fn settled_catalog(&self, engine: &Engine) -> Result<Arc<SearchCatalog>, QueryError> {
+        let catalog = self.catalog();
+        if !catalog.is_provisional.load(SeqCst) {
+            return Ok(catalog);
+        }
+        let _transaction_has_ended = lock_shard(engine, CATALOG_SHARD)?;
+        let catalog = self.catalog();
+        catalog.is_provisional.store(false, SeqCst);
+        Ok(catalog)
+    }
+
     /// Takes the lock for replacing the catalog. Blocks while another thread holds it.
     pub(crate) fn lock(&self) -> CatalogUpdate<'_> {
         let graphs = self.changing.lock();
         CatalogUpdate {
             keeper: self,
             current: self.catalog(),
+            is_provisional: false,
             graphs,
         }
     }
@@ -124,7 +147,8 @@ impl CatalogUpdate<'_> {
         };
         let data_version = self.keeper.data_version.load(Relaxed);
         let indexes = live_indexes(&engine, &entries, reusable, reason, data_version, &self.graphs);
-        let (old, new) = (&self.current, Arc::new(self.current.successor(entries, indexes)));
+        let old = &self.current;
+        let new = Arc::new(old.successor(entries, indexes, self.is_provisional));
         for index in old.indexes() {
             retire(index, new.index_named(index.definition.name.as_bytes()));
         }
@@ -180,7 +204,7 @@ impl ChangeListener for CatalogKeeper {
         }
     }
 
-    fn flushed(&self, _: &ChangeContext<'_, '_>, changes: &[DatabaseChange]) {
+    fn flushed(&self, context: &ChangeContext<'_, '_>, changes: &[DatabaseChange]) {
         let empties = |change: &DatabaseChange| {
             matches!(
                 change,
@@ -194,11 +218,16 @@ impl ChangeListener for CatalogKeeper {
                 AllReplaced | Swapped(INDEXED_DB, _) | Swapped(_, INDEXED_DB)
             )
         };
-        let update = self.lock();
+        let mut update = self.lock();
+        update.is_provisional = context.is_partial;
         if changes.iter().any(empties) && self.cluster.get().is_none() {
             update.rebuild(CatalogEntries::new());
         } else if changes.iter().any(|change| empties(change) || replaces(change)) {
             update.rebuild(update.current.entries().clone());
+        }
+        let client = context.clients.get(context.client_id);
+        if changes.iter().any(empties) && client.is_some_and(|client| client.has_flag(flag::STANDALONE)) {
+            changes::drop_after_flush(&self.this, update.current.entries());
         }
     }
 }
@@ -206,6 +235,10 @@ impl ChangeListener for CatalogKeeper {
 impl DefinitionKeeper for CatalogKeeper {
     fn save(&self) -> Vec<u8> {
         saved::to_commands(&self.catalog())
+    }
+
+    fn covers(&self, db: u32, key: &[u8]) -> bool {
+        db == INDEXED_DB && self.catalog().indexes_for(key).next().is_some()
     }
 
     fn save_graphs(&self) -> GraphChunks {

@@ -41,7 +41,9 @@ mod style;
 pub use catalog::SearchCatalog;
 pub use change::{CatalogChange, CatalogOperation};
 pub use deletion::DeletionInterrupted;
-pub use distributed::{CatalogEdit, ClusterFuture, ExcludedSlots, NodeRefusal, NodeScope, SearchCluster};
+pub use distributed::{
+    AskTerms, CatalogEdit, ClusterFuture, ExcludedSlots, NodeRefusal, NodeResults, NodeScope, SearchCluster,
+};
 pub use draft::{ChangeOutcome, EntryEdit};
 pub use entries::{CatalogEntries, CatalogError, DictionaryTerms};
 pub use live::{INDEXED_DB, LiveIndex};

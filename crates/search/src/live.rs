@@ -43,8 +43,8 @@ pub struct LiveIndex {
     pub(crate) id: u64,
     /// Identifies the contents of the database that the index was built from. A flush, swap or load changes it.
     pub(crate) data_version: u64,
-    /// True if an earlier version has completed a scan.
-    had_all_keys: bool,
+    /// The number of leading fields for which an earlier version has completed a scan.
+    earlier_complete_fields: usize,
     scanned_fields: usize,
     prefixes: PrefixTable<()>,
     reader: DocumentReader,
@@ -74,21 +74,19 @@ impl LiveIndex {
         self.reader.read(&self.definition, (entry, slot), now_ms, f)?.ok()
     }
 
-    /// Fails while the index is being rebuilt after a load, because a query would miss documents.
-    ///
-    /// # Errors
-    /// Returns the error reply, which includes the progress.
-    pub fn check_complete(&self) -> Result<(), ServerError> {
-        match self.is_rebuilding() {
-            true => Err(self.incomplete_error()),
-            false => Ok(()),
-        }
+    /// Returns `true` while the index is being rebuilt after a load.
+    pub fn is_rebuilding(&self) -> bool {
+        self.build.reason == BuildReason::Loaded && !self.build.is_complete()
     }
 
     /// Returns the error reply for a query that would miss documents.
     pub(crate) fn incomplete_error(&self) -> ServerError {
         let (name, progress) = (&self.definition.name, self.build.describe());
-        ServerError(format!("LOADING Index {name} is being rebuilt: {progress}"))
+        let verb = match self.build.reason {
+            BuildReason::Created => "built",
+            BuildReason::Loaded => "rebuilt",
+        };
+        ServerError(format!("LOADING Index {name} is being {verb}: {progress}"))
     }
 
     /// Returns `true` if this TEMPORARY index has exceeded its idle limit at the monotonic time `steady_ms`.
@@ -142,19 +140,18 @@ impl LiveIndex {
             build,
             id: record.id,
             data_version,
-            had_all_keys: previous.is_some_and(Self::has_all_keys),
+            earlier_complete_fields: previous.map_or(0, Self::complete_fields),
             scanned_fields: record.scanned_fields,
             reader,
         })
     }
 
-    pub(crate) fn is_rebuilding(&self) -> bool {
-        self.build.reason == BuildReason::Loaded && !self.build.is_complete()
-    }
-
-    /// Returns `true` if a scan has completed. After FT.ALTER, the documents may still lack the new fields.
-    pub(crate) fn has_all_keys(&self) -> bool {
-        self.had_all_keys || self.build.is_complete()
+    /// Returns the number of leading fields that are indexed for all keys. It is 0 until the first scan has completed.
+    pub(crate) fn complete_fields(&self) -> usize {
+        match self.build.is_complete() {
+            true => self.definition.fields.len(),
+            false => self.earlier_complete_fields,
+        }
     }
 
     pub(crate) fn has_prefix_of(&self, key: &[u8]) -> bool {

@@ -14,9 +14,9 @@ const BUCKETS_PER_STEP: usize = 128;
 /// Why an index is built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BuildReason {
-    /// A command has created or altered the index. Queries see the documents that are indexed so far.
+    /// A command has created or altered the index. A query that accepts partial results may run early.
     Created,
-    /// The index existed before the data was loaded or replaced. Queries wait until it is complete again.
+    /// The index existed before the data was loaded or replaced. No query runs until it is complete again.
     Loaded,
 }
 
@@ -66,6 +66,8 @@ pub(crate) struct ShardCursor {
     pub shard: Option<u16>,
     /// The keys of the current shard that were found but not processed yet.
     pub keys: Vec<Box<[u8]>>,
+    /// The values of the next `keys` that were read from disk.
+    pub reads: Vec<std::sync::Arc<dyn holdfast_storage::cold::ColdRead>>,
     /// The table's scan cursor, or `None` after the last bucket.
     bucket: Option<u64>,
     stride: usize,
@@ -193,6 +195,7 @@ impl ShardCursor {
         Self {
             shard: Some(first as u16),
             keys: Vec::new(),
+            reads: Vec::new(),
             bucket: Some(0),
             stride,
             shards,

@@ -12,7 +12,7 @@ use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::numeric::parse_f64;
 use holdfast_storage::types::hash::Hash;
-use holdfast_storage::value::ValueRef;
+use holdfast_storage::value::{ExtensionKind, Kind, ValueRef};
 use holdfast_type_json::{JsonDocument, JsonPath, WorkBudget};
 use smallvec::SmallVec;
 
@@ -98,6 +98,22 @@ impl DocumentReader {
         now_ms: i64,
         f: impl FnOnce(&SourceDocument<'_>) -> R,
     ) -> Option<Result<R, IndexingError>> {
+        let read = |entry: &Entry| self.read_loaded(definition, (entry, slot), now_ms, f);
+        let loaded = has_indexed_type(definition, entry).then(|| entry.with_loaded(read))?;
+        loaded.unwrap_or_else(|error| {
+            Some(Err(IndexingError {
+                message: error.to_string(),
+            }))
+        })
+    }
+
+    fn read_loaded<R>(
+        &self,
+        definition: &IndexDefinition,
+        (entry, slot): (&Entry, u16),
+        now_ms: i64,
+        f: impl FnOnce(&SourceDocument<'_>) -> R,
+    ) -> Option<Result<R, IndexingError>> {
         let stored = StoredDocument::of(definition, entry, now_ms)?;
         let read = || {
             let limits = &mut stored.limits();
@@ -152,6 +168,15 @@ impl DocumentReader {
             message: format!("Cannot evaluate FILTER: {error}"),
         })
     }
+}
+
+/// Returns `true` if the value has the type that the index covers. The value may be cold.
+fn has_indexed_type(definition: &IndexDefinition, entry: &Entry) -> bool {
+    entry.kind()
+        == match definition.key_type {
+            IndexedType::Hash => Kind::Hash,
+            IndexedType::Json => Kind::Extension(ExtensionKind::Json),
+        }
 }
 
 impl ValueLocation {

@@ -7,15 +7,16 @@ mod definition;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_admin::row::InfoUnit::{Bytes, Number, Percent, Seconds};
-use holdfast_admin::row::{InfoLines, fixed2, gauge};
+use holdfast_admin::row::{InfoLines, counter, fixed2, gauge};
 use holdfast_resp::Reply;
 use holdfast_search_index::IndexStats;
 use holdfast_search_query::schema::IndexDefinition;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::SearchCatalog;
 use crate::contents::{IndexingFailures, total_bytes};
 use crate::live::LiveIndex;
+use crate::run::MISSING_NODES_WARNING;
+use crate::service::SearchService;
 use definition::InfoNode;
 
 const BYTES_PER_MB: f64 = (1 << 20) as f64;
@@ -62,6 +63,17 @@ impl IndexReport {
         self
     }
 
+    /// Returns only the progress of the build, for a replica, whose documents its primary has already reported.
+    pub(crate) fn only_progress(self) -> Self {
+        Self {
+            builds: self.builds,
+            paused_builds: self.paused_builds,
+            unscanned: self.unscanned,
+            eta_s: self.eta_s,
+            ..Self::default()
+        }
+    }
+
     /// Adds the statistics in `other`, which may be from another node or another index.
     pub fn merge(&mut self, other: Self) {
         let (stats, more) = (&mut self.stats, other.stats);
@@ -93,8 +105,10 @@ impl IndexReport {
     }
 
     /// Writes the reply of FT.INFO for the sum of `parts`. `mode` is the option PRIMARY or CLUSTER, in lowercase.
+    /// `lacks_nodes` is true if some nodes have not answered.
     pub(crate) fn write_sum(
         parts: Vec<Self>,
+        lacks_nodes: bool,
         definition: &IndexDefinition,
         mode: Option<&'static str>,
         reply: &mut Reply,
@@ -117,6 +131,7 @@ impl IndexReport {
                 ),
             ]);
         }
+        pairs.extend(lacks_nodes.then(|| ("warning", MISSING_NODES_WARNING.into())));
         InfoNode::Map(pairs).write(reply);
     }
 
@@ -193,21 +208,22 @@ impl IndexReport {
         };
         InfoNode::Map(vec![
             ("indexing failures", InfoNode::Int(self.failures.count)),
-            ("last indexing error", InfoNode::Text(reason)),
-            ("last indexing error key", InfoNode::Text(key)),
+            ("last indexing error", reason.into()),
+            ("last indexing error key", key.into()),
             ("background indexing status", status.into()),
         ])
     }
 }
 
-impl SearchCatalog {
+impl SearchService {
     /// Appends the rows of the `# Search` section of INFO.
     pub fn info_lines(&self, out: &mut InfoLines) {
-        let mut total = IndexReport::default();
-        self.indexes()
+        let (catalog, mut total) = (self.catalog(), IndexReport::default());
+        catalog
+            .indexes()
             .for_each(|index| total.merge(IndexReport::of(index)));
         out.extend([
-            gauge("search_number_of_indexes", Number, self.indexes().len()).help("Search indexes."),
+            gauge("search_number_of_indexes", Number, catalog.indexes().len()).help("Search indexes."),
             gauge("search_indexed_documents", Number, total.stats.documents)
                 .help("Documents in all search indexes."),
             gauge("search_used_memory_indexes", Bytes, total_bytes(&total.stats))
@@ -231,6 +247,14 @@ impl SearchCatalog {
                 .help("Vectors of the current search indexes that got their links from a saved graph."),
             gauge("search_errors_indexing_failures", Number, total.failures.count)
                 .help("Times that a key did not fit one of the current search indexes."),
+            counter(
+                "search_partial_replies",
+                Number,
+                self.partial_replies.load(Relaxed),
+            )
+            .help(
+                "Queries that may have missed documents because of SOMESHARDS or search-on-timeout return.",
+            ),
         ]);
     }
 }

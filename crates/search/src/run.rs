@@ -44,6 +44,7 @@ pub use error::QueryError;
 pub use local::QueryScope;
 pub(crate) use local::lock_shard;
 pub use parsed::QueryCommand;
+pub(crate) use reply::{MISSING_NODES_WARNING, QueryWarnings};
 pub use request::{PartialResult, QueryRequest};
 pub use settings::QuerySettings;
 pub(crate) use specs::COMMANDS;

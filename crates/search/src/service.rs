@@ -3,17 +3,16 @@
 //! Must not know: any single command.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
 use holdfast_engine::execute::{self, Change, ChangeKind};
 use holdfast_engine::memory::MemoryPool;
 use holdfast_engine::registry::ServiceCommand;
-use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
-use holdfast_engine::wait::WaitReason;
-use holdfast_engine::worker::Worker;
+use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
+use holdfast_engine::worker::{Source, Worker};
 use holdfast_engine::{Engine, acl};
 use holdfast_resp::{ModuleStyle, OwnedFrame};
 use holdfast_search_query::schema::IndexDefinition;
@@ -51,6 +50,8 @@ pub struct SearchService {
     pub(crate) cursors: CursorTable,
     /// The memory of all running queries and open cursors.
     pub(crate) query_memory: MemoryPool,
+    /// The number of queries whose reply had a warning.
+    pub(crate) partial_replies: AtomicU64,
 }
 
 impl std::fmt::Debug for SearchService {
@@ -67,6 +68,7 @@ impl SearchService {
             keeper: CatalogKeeper::new(engine),
             cursors: CursorTable::default(),
             query_memory: MemoryPool::default(),
+            partial_replies: AtomicU64::new(0),
         })
     }
 
@@ -81,8 +83,23 @@ impl SearchService {
         self.keeper.lock().install(entries, reason);
     }
 
-    /// Finds the index named by argument `name_at`, and checks that the user may read its keys. Inside a transaction or
-    /// script, first applies its earlier writes to the index. Resets the idle timer of a TEMPORARY index.
+    /// Returns the catalog that a command must see. Inside a transaction or script, first applies its earlier writes to
+    /// the catalog and its indexes. Outside, waits for a transaction that has changed the catalog.
+    pub(crate) fn catalog_for(
+        &self,
+        request: &mut ServerRequest<'_, '_>,
+    ) -> Result<Arc<SearchCatalog>, ServerError> {
+        if let Some(locked) = &request.locked {
+            execute::report_changes_now(request.w, locked);
+        } else if request.w.source == Source::Clients {
+            // A replayed command must not fail with BUSY, and no other transaction changes the catalog beside it.
+            return Ok(self.keeper.settled_catalog(&self.engine)?);
+        }
+        Ok(self.catalog())
+    }
+
+    /// Finds the index named by argument `name_at`, and checks that the user may read its keys. Resets the idle timer of
+    /// a TEMPORARY index. Also returns the catalog that has the index.
     ///
     /// # Errors
     /// Returns the error reply for an unknown index or a missing permission.
@@ -91,10 +108,9 @@ impl SearchService {
         request: &mut ServerRequest<'_, '_>,
         args: Args<'_>,
         name_at: usize,
-    ) -> Result<Arc<LiveIndex>, ServerError> {
-        report_earlier_changes(request);
-        let name = args.get(name_at);
-        let index = self.catalog().index(name).cloned();
+    ) -> Result<(Arc<LiveIndex>, Arc<SearchCatalog>), ServerError> {
+        let (catalog, name) = (self.catalog_for(request)?, args.get(name_at));
+        let index = catalog.index(name).cloned();
         let index = index.ok_or_else(|| match request.w.reply.library_style {
             ModuleStyle::Redis => ServerError(format!("{}: no such index", String::from_utf8_lossy(name))),
             ModuleStyle::Valkey => catalog_error(&CatalogError::UnknownIndex, ModuleStyle::Valkey, name),
@@ -102,27 +118,7 @@ impl SearchService {
         permit(request, (args, name_at), &index.definition, KeyFlags::ACCESS)?;
         index.contents.uses.fetch_add(1, Relaxed);
         index.reset_idle_time();
-        Ok(index)
-    }
-
-    /// Makes a query wait while its index is being rebuilt after a load. Returns `None` if the query can run. Otherwise
-    /// the handler must return the `Flow`, which runs the command again later.
-    ///
-    /// # Errors
-    /// Returns the error reply if the rebuild has not finished after `timeout`, or if the command cannot wait.
-    pub fn wait_for_rebuild(
-        &self,
-        request: &mut ServerRequest<'_, '_>,
-        index: &LiveIndex,
-        timeout: Option<Duration>,
-    ) -> Result<Option<Flow>, ServerError> {
-        if let Some(locked) = request.locked.as_deref().filter(|_| index.is_rebuilding()) {
-            backfill::assist(&self.engine, &self.catalog(), index, Some(locked));
-        }
-        match index.check_complete() {
-            Ok(()) => Ok(None),
-            Err(error) => request.wait(WaitReason::Index, timeout).map(Some).ok_or(error),
-        }
+        Ok((index, catalog))
     }
 
     /// Deletes the keys of a dropped index in the background, and then calls `report`.
@@ -146,6 +142,11 @@ impl SearchService {
             |index: &Arc<LiveIndex>| index.is_rebuilding() && !index.build.is_paused.load(Relaxed);
         let is_rebuilding = self.catalog().indexes().any(is_awaited);
         is_rebuilding.then(|| "The search indexes are being rebuilt.".to_owned())
+    }
+
+    /// Resets the counters of INFO.
+    pub fn reset_stats(&self) {
+        self.partial_replies.store(0, Relaxed);
     }
 
     /// Runs the periodic work. Called once per cron tick.
@@ -190,13 +191,6 @@ impl SearchService {
         w.notify_log();
         tracing::info!("Temporary search index {} has expired", index.definition.name);
         self.delete_keys(Arc::clone(index), |_| {});
-    }
-}
-
-/// Applies the earlier writes of the running transaction or script to the catalog and its indexes.
-pub(crate) fn report_earlier_changes(request: &mut ServerRequest<'_, '_>) {
-    if let Some(locked) = &request.locked {
-        execute::report_changes_now(request.w, locked);
     }
 }
 

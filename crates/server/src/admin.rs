@@ -7,12 +7,25 @@ use std::sync::Arc;
 use holdfast_acl::Account;
 use holdfast_admin::row::InfoLine;
 use holdfast_admin::{AdminBackend, HttpPeer};
-use holdfast_cluster::in_sync;
+use holdfast_base_net::bind::Service;
+use holdfast_cluster::{in_sync, stall};
+use holdfast_cluster_state::Feature;
+use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
 
 use crate::info::{self, Snapshot};
 use crate::net::listener;
 use crate::server::Server;
+
+/// A node counts as isolated after this many failover times without a Raft leader. An election takes less.
+const ISOLATED_FAILOVER_TIMES: u64 = 3;
+const SHUTTING_DOWN: &str = "The server is shutting down.";
+/// Does not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the probes.
+const CLUSTER_DOWN: &str = "The cluster is down. CLUSTER INFO shows the reason.";
+
+fn is_shutting_down(engine: &Engine) -> bool {
+    engine.shutdown.is_cancelled() || engine.shutdown_elapsed().is_some()
+}
 
 impl AdminBackend for Server {
     fn info(&self) -> Vec<InfoLine> {
@@ -32,8 +45,8 @@ impl AdminBackend for Server {
 
     fn unready_reason(&self) -> Option<String> {
         let engine = &self.engine;
-        if engine.shutdown.is_cancelled() || engine.shutdown_elapsed().is_some() {
-            return Some("The server is shutting down.".to_owned());
+        if is_shutting_down(engine) {
+            return Some(SHUTTING_DOWN.to_owned());
         }
         let read_error = Registry::get()
             .find(b"get")
@@ -47,18 +60,51 @@ impl AdminBackend for Server {
         if let Some(reason) = self.search.unready_reason() {
             return Some(reason);
         }
-        // Do not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the
-        // probe.
         let cluster = self.cluster.get()?;
         let view = cluster.view();
         if !cluster.routing.is_ok(&engine.config, &view) {
-            return Some("The cluster is down. CLUSTER INFO shows the reason.".to_owned());
+            return Some(CLUSTER_DOWN.to_owned());
         }
-        in_sync::is_catching_up(cluster, &view)
-            .then(|| "This replica is not in sync with its primary.".to_owned())
+        if in_sync::is_catching_up(cluster, &view) {
+            return Some("This replica is not in sync with its primary.".to_owned());
+        }
+        self.standalone_unready_reason()
+            .filter(|_| engine.config.has_standalone_port())
     }
 
-    fn connect(self: Arc<Self>, peer: HttpPeer, account: Arc<Account>) -> io::Result<UnixStream> {
-        listener::connect_console(&self, peer, account)
+    /// Ignores this node's own data and lease, so that a load balancer keeps its connections during a failover.
+    fn standalone_unready_reason(&self) -> Option<String> {
+        let (engine, config) = (&self.engine, &self.engine.config);
+        let Some(cluster) = self.cluster.get().filter(|_| config.has_standalone_port()) else {
+            return Some("This server has no standalone port.".to_owned());
+        };
+        let (view, plane, routing) = (cluster.view(), cluster.plane(), &cluster.routing);
+        let lacks_owner =
+            view.state.assigned() == 0 || routing.is_up(config, &view) && !routing.is_ok(config, &view);
+        let reason = if is_shutting_down(engine) {
+            SHUTTING_DOWN
+        } else if plane.silent_ms() > ISOLATED_FAILOVER_TIMES * plane.failover_ms() {
+            "This node has no contact with a Raft leader."
+        } else if lacks_owner {
+            CLUSTER_DOWN
+        } else if !view.state.supports(Feature::Forwarding) {
+            "The cluster's feature level is too low for the standalone port."
+        } else if stall::reason(cluster).is_some() {
+            "This node is stalled. CLUSTER INFO shows the reason."
+        } else if engine.is_restore_incomplete() {
+            "A restore is incomplete."
+        } else {
+            return None;
+        };
+        Some(reason.to_owned())
+    }
+
+    fn connect(
+        self: Arc<Self>,
+        peer: HttpPeer,
+        account: Arc<Account>,
+        service: Service,
+    ) -> io::Result<UnixStream> {
+        listener::connect_console(&self, peer, account, service)
     }
 }

@@ -37,6 +37,7 @@ mod replicaof;
 mod role;
 mod saving;
 pub(crate) mod scripting;
+mod sentinel;
 mod slowlog;
 mod transactions;
 mod wait;
@@ -170,6 +171,7 @@ const COMMANDS: &[&[&ServerCommand]] = &[
     scripting::function::COMMANDS,
     scripting::function_dump::COMMANDS,
     scripting::script::COMMANDS,
+    sentinel::COMMANDS,
     slowlog::COMMANDS,
     transactions::COMMANDS,
     wait::COMMANDS,

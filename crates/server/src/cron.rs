@@ -54,10 +54,14 @@ const JOBS: &[(&str, u32, Job)] = &[
         cron.server.update_oom_score(&cron.server.engine.config);
     }),
     ("tracking", 1, tracking),
+    ("receipts", 0, |_, w| {
+        w.engine.receipts.expire(w.steady_ms, w.engine.cache_budget())
+    }),
     ("search", 1, |cron, w| cron.server.search.cron(w)),
     ("cluster", 1, |cron, w| {
         cron.in_cluster(|cluster| react::cron(cluster, w))
     }),
+    ("sentinel", 1, |cron, _| crate::sentinel::watch(&cron.server)),
     ("cluster-announce", 0, |cron, _| cron.in_cluster(spread::announce)),
     ("cluster-limits", 0, |cron, _| cron.in_cluster(react::set_limits)),
     ("cluster-spread", 0, |cron, _| cron.in_cluster(spread::reconcile)),
@@ -230,7 +234,7 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
         let shard = (cron.fields_shard % shards) as u16;
         loop {
             let mut due: Vec<(u32, Box<[u8]>)> = Vec::new();
-            for (db, d) in (0..).zip(engine.keyspace.lock_one(shard).shard(shard).dbs.iter()) {
+            for (db, d) in (0..).zip(engine.keyspace.lock_for_step(shard).shard(shard).dbs.iter()) {
                 let more = BATCH - due.len();
                 due.extend(d.fields.due(w.now_ms, more).map(|key| (db, key.into())));
             }
@@ -326,6 +330,8 @@ fn clients(_: &mut Cron, w: &mut Worker) {
         let waits = client.has_flag(flag::BLOCKED)
             || client.has_flag(flag::WAITING)
             || client.has_flag(flag::MONITOR)
+            || client.has_flag(flag::FORWARDING)
+            || client.has_flag(flag::GUEST) // its entry node decides
             || client.class() != ClientClass::Normal;
         if timeout_ms > 0 && idle > timeout_ms && !waits {
             tracing::debug!(client = client.id, "closing an idle client");

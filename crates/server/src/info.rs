@@ -17,6 +17,7 @@ mod replication;
 mod server;
 mod snapshot;
 mod stats;
+mod tier;
 
 use std::io::Write;
 
@@ -49,13 +50,14 @@ const SECTIONS: &[InfoSection] = &[
     section("Server", true, server::lines),
     section("Clients", true, clients::lines),
     section("Memory", true, memory::lines),
+    section("Tier", true, tier::lines),
     section("Persistence", true, persistence::lines),
     section("Stats", true, stats::lines),
     section("Replication", true, replication::lines),
     section("CPU", true, cpu::lines),
     section("Modules", true, modules::lines),
     section("Search", true, |snapshot, out| {
-        snapshot.server.search.catalog().info_lines(out)
+        snapshot.server.search.info_lines(out)
     }),
     section("Commandstats", false, commands::commandstats),
     section("Errorstats", true, commands::errorstats),

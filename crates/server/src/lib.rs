@@ -13,6 +13,7 @@ pub mod info;
 mod net;
 mod panic_report;
 mod reconfigure;
+mod sentinel;
 mod server;
 mod shutdown;
 mod startup;

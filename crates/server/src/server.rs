@@ -10,11 +10,13 @@ use holdfast_backup::Backups;
 use holdfast_base_os::oom_score::OomScore;
 use holdfast_base_os::supervisor::Supervisor;
 use holdfast_cluster::Cluster;
+use holdfast_cluster_state::state::Node;
 use holdfast_config::Config;
 use holdfast_engine::client::Client;
 use holdfast_engine::role::new_id;
 use holdfast_engine::session::Session;
 use holdfast_engine::{Engine, memory};
+use holdfast_forwarding::Forwarding;
 use holdfast_persistence::{DiskOptions, Persistence};
 use holdfast_replication::Replication;
 use holdfast_search::SearchService;
@@ -48,6 +50,10 @@ pub struct Server {
     pub(crate) backups: Arc<Backups>,
     /// This node's cluster state. Set once, in cluster mode only.
     pub cluster: OnceLock<Arc<Cluster>>,
+    /// The links for the standalone port. Set once, in cluster mode only.
+    pub(crate) forwarding: OnceLock<Arc<Forwarding>>,
+    /// The primary that the sentinel port has last announced to its subscribers.
+    pub(crate) announced_primary: Mutex<Option<Node>>,
     /// The shutdown that is in progress, if any.
     pub(crate) shutdown: Shutdown,
     /// The service manager that started the process.
@@ -97,6 +103,8 @@ impl Server {
                 engine,
                 persistence,
                 cluster: OnceLock::new(),
+                forwarding: OnceLock::new(),
+                announced_primary: Mutex::default(),
                 shutdown: Shutdown::default(),
                 workers: OnceLock::new(),
                 run_id: new_id().to_string(),
@@ -133,7 +141,11 @@ impl Server {
         self.engine.observe.slot_stats.reset_all();
         self.engine.client_memory.reset_stats();
         self.engine.scripts.cache.reset_stats();
+        self.search.reset_stats();
         self.replication.primary.reset_counts();
+        if let Some(forwarding) = self.forwarding.get() {
+            forwarding.reset_stats();
+        }
         self.replication
             .follower
             .failed_commands

@@ -16,6 +16,7 @@ use holdfast_config::{
 use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::{REDIS_VERSION, VERSION, acl, memory, reclaim};
+use holdfast_forwarding::Forwarding;
 use holdfast_persistence::{DiskOptions, encryption, leftovers, saving};
 use holdfast_replication::{files, replica};
 use holdfast_storage::keyspace::ShardSet;
@@ -75,6 +76,12 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
 /// Runs the server once logging is set up. The caller logs any error.
 fn serve(config: Config) -> anyhow::Result<()> {
     holdfast_persistence::writable::check(&config).map_err(anyhow::Error::msg)?;
+    if config.has_standalone_port() && !config.cluster_enabled() {
+        bail!("standalone-port needs cluster-enabled yes. Without a cluster, port serves the same clients");
+    }
+    if config.has_sentinel_port() && !config.has_standalone_port() {
+        bail!("sentinel-port needs a standalone-port, to which it sends its clients");
+    }
     raise_file_limit(&config);
     holdfast_base_threads::control::start().context("Cannot start the control runtime")?;
     Registry::get().rename(config.rename_command_lines())?;
@@ -90,6 +97,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     leftovers::remove(&server.persistence);
     let keys = encryption::read_keys(&server.persistence, &server.engine.config);
     encryption::use_keys(&server.persistence, keys.context("FATAL: encryption-key-file")?);
+    holdfast_engine::cold::start(&server.engine).map_err(anyhow::Error::msg)?;
     acl::load_at_start(&server.engine).map_err(anyhow::Error::msg)?;
 
     server
@@ -107,9 +115,11 @@ fn serve(config: Config) -> anyhow::Result<()> {
     note_port(&server, &server.engine.config);
     // Start the cluster last, because it may convert Redis's files to Holdfast's format. A configuration error should
     // leave those files untouched.
+    let mut bus = None;
     if server.engine.config.cluster_enabled() {
-        let cluster = holdfast_cluster::start(&server.replication, &server.search);
-        let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
+        let (cluster, links) =
+            holdfast_cluster::start(&server.replication, &server.search).map_err(anyhow::Error::msg)?;
+        bus = Some((server.cluster.get_or_init(|| cluster), links));
     }
     if let Some(path) = &pidfile
         && let Err(error) = std::fs::write(path, format!("{}\n", std::process::id()))
@@ -142,6 +152,12 @@ fn serve(config: Config) -> anyhow::Result<()> {
         })?
     };
     let pool = workers::start(&server)?;
+    if let Some((cluster, links)) = bus {
+        let host = Arc::<Server>::downgrade(&server);
+        server
+            .forwarding
+            .get_or_init(|| Forwarding::start(cluster, links, host));
+    }
     holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(&server), admin)?;
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_base_threads::spawn("watchdog", move || watchdog::run(&watched))?;
@@ -225,6 +241,8 @@ fn log_ready(config: &Config) {
         (config.port() != 0, "tcp"),
         (config.tls_port() != 0, "tls"),
         (!config.unixsocket().is_empty(), "unix"),
+        (config.has_standalone_port(), "standalone"),
+        (config.has_sentinel_port(), "sentinel"),
     ];
     for (_, kind) in listening.iter().filter(|(is_on, _)| *is_on) {
         tracing::info!("Ready to accept connections {kind}");
@@ -245,10 +263,10 @@ fn spawn_acceptors(
     after: Option<&CancellationToken>,
 ) -> io::Result<Accepting> {
     let mut tasks = tokio::task::JoinSet::new();
-    for Listening { socket, tls } in &sockets {
+    for Listening { socket, kind } in &sockets {
         let listener = listener::TcpAcceptor::new(socket.try_clone()?)?;
         let (accept, after) = (
-            listener::accept_tcp(Arc::clone(server), listener, *tls),
+            listener::accept_tcp(Arc::clone(server), listener, *kind),
             after.cloned(),
         );
         tasks.spawn(async move {
@@ -277,7 +295,7 @@ async fn rebind_now(
             let addresses: Vec<_> = accepting
                 .sockets
                 .iter()
-                .filter_map(|s| Some((s.socket.local_addr().ok()?, s.tls)))
+                .filter_map(|s| Some((s.socket.local_addr().ok()?, s.kind)))
                 .collect();
             accepting.tasks.shutdown().await;
             accepting.sockets.clear();
@@ -286,9 +304,9 @@ async fn rebind_now(
                 Err(e) => {
                     let old = addresses
                         .into_iter()
-                        .filter_map(|(address, tls)| {
+                        .filter_map(|(address, kind)| {
                             let socket = bind::bind_address(address, config).ok()?;
-                            Some(Listening { socket, tls })
+                            Some(Listening { socket, kind })
                         })
                         .collect();
                     *accepting = spawn_acceptors(server, old, None)?;
@@ -312,7 +330,7 @@ fn note_port(server: &Server, config: &Config) {
 }
 
 fn same_port(config: &Config, accepting: &Accepting) -> bool {
-    let ports = [config.port(), config.tls_port()];
+    let ports: Vec<u16> = bind::client_ports(config).map(|(port, _)| port).collect();
     accepting
         .sockets
         .iter()
@@ -503,10 +521,14 @@ pub fn allow_clients(config: &Config) -> Result<(), String> {
 
 /// Returns the number of file descriptors that are not available to clients.
 fn reserved_files(config: &Config) -> u64 {
-    match config.admin_port() {
-        0 => RESERVED_FILES,
-        _ => RESERVED_FILES + holdfast_admin::MAX_OPEN_FILES as u64,
-    }
+    /// Enough for the segments of about a terabyte. More segments share the descriptors of `maxclients`.
+    const TIER_FILES: u64 = 1024;
+    let admin = if config.admin_port() == 0 {
+        0
+    } else {
+        holdfast_admin::MAX_OPEN_FILES as u64
+    };
+    RESERVED_FILES + admin + config.tier_dir().map_or(0, |_| TIER_FILES)
 }
 
 /// Raises the file descriptor limit at startup. If the system refuses, lowers `maxclients` and logs a warning.

@@ -130,6 +130,12 @@ pub fn run(server: &Arc<Server>) {
         if let Some(cluster) = server.cluster.get() {
             let slowest = first.filter(|(_, row)| !is_job(*row));
             holdfast_cluster::stall::check(cluster, slowest.map_or(Duration::ZERO, |((took, _), _)| *took));
+            if let Some((_, row)) = slowest
+                && let Some(forwarding) = server.forwarding.get()
+                && holdfast_cluster::stall::reason(cluster).is_some()
+            {
+                forwarding.report_stall(server.engine.activity.client(*row));
+            }
         }
         let Some(((took, _), row)) = first else {
             continue;

@@ -125,6 +125,19 @@ impl AccessPolicy {
         now_ms + self.ahead_ms
     }
 
+    /// Returns the ms since the access recorded in `clock`, in whole seconds or, under an LFU policy, whole minutes.
+    /// `now_ms` is wall-clock time.
+    pub fn idle_ms(&self, clock: u32, now_ms: i64) -> u64 {
+        /// Time by which other threads' clocks may be ahead of the caller's, in ms.
+        const LEAD_MS: i64 = 60_000;
+        let later_ms = self.time_ms(now_ms) + LEAD_MS;
+        let idle_ms = match self.lfu {
+            true => u64::from(ticks_since(clock >> 8, minutes(later_ms), 0xFFFF)) * 60_000,
+            false => lru_idle_ms(clock, later_ms),
+        };
+        idle_ms.saturating_sub(LEAD_MS as u64)
+    }
+
     /// Returns the LRU/LFU clock value for a new key. `now_ms` is wall-clock time.
     pub fn fresh(&self, now_ms: i64) -> u32 {
         let now_ms = self.time_ms(now_ms);

@@ -14,12 +14,14 @@ mod load;
 mod read;
 mod string;
 mod text;
+mod warm;
 
 pub use collection::{Collection, ExtensionCollection};
 pub use edit::Edit;
 pub use load::NewValue;
 pub use string::{EditStr, StrRef};
 pub use text::raw_string;
+pub use warm::{WarmError, Warming};
 
 use rand::rngs::SmallRng;
 
@@ -432,7 +434,7 @@ impl Db {
 }
 
 /// Called before an entry is changed or removed. If a snapshot is in progress and has not reached the entry yet, saves
-/// the current value for that snapshot. Also shows it to the shard's observer.
+/// the current value for that snapshot. Also shows it to the shard's observer, and drops its cold copy.
 #[inline(always)]
 fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
     if shard.saves_pre_images {
@@ -442,10 +444,16 @@ fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
 
 #[cold]
 fn save_for_readers(shard: &mut Shard, db: u32, pos: Pos) {
-    let Db { table, cut_db, .. } = &mut shard.dbs[db as usize];
+    let Db {
+        table,
+        cut_db,
+        copies,
+        ..
+    } = &mut shard.dbs[db as usize];
     let entry = table.get_mut(pos);
+    copies.remove(entry.key());
     (shard.observer).take_if(|observer| !observer.before_change(db, entry));
-    shard.saves_pre_images = shard.observer.is_some() || shard.snapshot.is_some();
+    shard.saves_pre_images = shard.observer.is_some() || shard.snapshot.is_some() || shard.keeps_copies;
     if let Some(cut) = &shard.snapshot
         && entry.epoch() != shard.epoch
     {

@@ -86,6 +86,7 @@ impl DefragPass {
     ) -> Option<DefragCounts> {
         let mut counts = DefragCounts::default();
         let shard = self.shard as u16;
+        keyspace.let_waiters_pass(shard);
         let mut locked = keyspace.try_lock_one(shard)?;
         loop {
             let Some(db) = locked.shard(shard).dbs.get_mut(self.db) else {

@@ -181,6 +181,8 @@ pub struct Effects {
     pub database_changes: Vec<DatabaseChange>,
     /// True if changed keys must be recorded in `touched`.
     pub want_touched: bool,
+    /// The cold values that the command needs.
+    pub warming: crate::data::Warming,
 }
 
 impl Effects {
@@ -197,23 +199,26 @@ impl Effects {
         self.database_changes.clear();
         self.hits = 0;
         self.misses = 0;
+        self.warming = Default::default();
     }
 
     /// Shrinks each list whose capacity exceeds `bytes`.
-    pub fn shrink(&mut self, bytes: usize) {
-        fn one<T>(list: &mut Vec<T>, bytes: usize) {
+    /// Returns the bytes that all lists keep.
+    pub fn shrink(&mut self, bytes: usize) -> usize {
+        fn one<T>(list: &mut Vec<T>, bytes: usize) -> usize {
             if list.capacity() * size_of::<T>() > bytes {
                 list.shrink_to(bytes / size_of::<T>());
             }
+            list.capacity() * size_of::<T>()
         }
-        one(&mut self.removals, bytes);
-        one(&mut self.field_removals, bytes);
-        one(&mut self.events, bytes);
-        one(&mut self.subkeys, bytes);
-        one(&mut self.ready, bytes);
-        one(&mut self.garbage, bytes);
-        one(&mut self.touched, bytes);
-        one(&mut self.database_changes, bytes);
+        one(&mut self.removals, bytes)
+            + one(&mut self.field_removals, bytes)
+            + one(&mut self.events, bytes)
+            + one(&mut self.subkeys, bytes)
+            + one(&mut self.ready, bytes)
+            + one(&mut self.garbage, bytes)
+            + one(&mut self.touched, bytes)
+            + one(&mut self.database_changes, bytes)
     }
 
     /// Returns `true` if the data was not changed.

@@ -17,7 +17,7 @@ use rand::{Rng, RngExt};
 
 use crate::access::{self, Usage};
 use crate::encoding::entry::Entry;
-use crate::encoding::table::Pos;
+use crate::encoding::table::{Pos, Selection};
 use crate::keyspace::{Keyspace, Locked};
 
 /// Number of keys that a round compares. This is also the highest effective `maxmemory-samples`.
@@ -153,6 +153,13 @@ enum SlowShards {
 }
 
 impl Evictor {
+    /// Returns the memory of this state, in bytes.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        self.candidates.capacity() * size_of::<(u64, Victim)>()
+            + self.census.tables.capacity() * size_of::<WeightedTable>()
+    }
+
     /// Returns the next key to evict, with its shard locked. The caller must not hold any lock.
     ///
     /// # Errors
@@ -227,10 +234,13 @@ impl Evictor {
             if let Some(mut locked) = slow.lock(keyspace, shard) {
                 let d = &mut locked.shard(shard).dbs[db as usize];
                 let (hand, count) = (d.eviction_hand as usize, self.census.visit_buckets);
-                let volatile = rules.policy.volatile_only();
+                let selection = match rules.policy.volatile_only() {
+                    true => Selection::Volatile,
+                    false => Selection::All,
+                };
                 d.eviction_hand = d
                     .table
-                    .sweep(hand, count, volatile, ROUND_KEYS, &mut self.positions)
+                    .sweep(hand, count, selection, ROUND_KEYS, &mut self.positions)
                     as u32;
                 buckets += count.min(d.table.bucket_count());
                 for &pos in &self.positions {

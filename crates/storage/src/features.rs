@@ -72,6 +72,7 @@ impl DataFeatures {
                 .with(DataFeature::IdempotentIds, stream.dedup().is_in_use())
                 .with(DataFeature::ReleasedEntries, stream.has_released_entries()),
             ValueRef::Extension(value) => Self::NONE.with(DataFeature::Extension(value.kind()), true),
+            ValueRef::Cold(cold) => cold.form().features(),
             ValueRef::Int(_)
             | ValueRef::Str { .. }
             | ValueRef::Heap(_)

@@ -21,8 +21,9 @@ mod waiting;
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use contention::ParkedThreads;
 pub use contention::skip_stepping_aside;
 pub use db_list::DbList;
 pub use hashed::{HashCache, HashedKey};
@@ -34,6 +35,8 @@ use parking_lot::Mutex;
 pub use shard::{Db, PreImageObserver, Shard, WatchFlag};
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
+use crate::cold::ColdStore;
+use crate::effects::Garbage;
 use crate::encoding::prefetch::{PrefetchStage, prefetch};
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
@@ -67,6 +70,8 @@ pub struct Keyspace {
     /// One entry per shard. While a slow command has the shard locked, the entry gives other clients access to the keys
     /// that the command does not need. See [`Locked::narrow`].
     remainders: Box<[Remainder]>,
+    /// One entry per shard.
+    parked: Box<[ParkedThreads]>,
     hasher: foldhash::fast::SeedableRandomState,
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
@@ -77,6 +82,10 @@ pub struct Keyspace {
     pub slow_commands: Arc<Notifier>,
     /// Number of hashes with expiring fields, across all shards.
     timed_hashes: AtomicIsize,
+    /// See [`Keyspace::may_have_cold_values`].
+    allows_cold_values: AtomicBool,
+    /// The files that hold values, if there are any.
+    pub cold_store: OnceLock<Arc<dyn ColdStore>>,
     /// The slots that are being imported. Their keys are hidden from keyspace scans.
     pub hidden: Hidden,
     /// The most recently started snapshot.
@@ -130,12 +139,15 @@ impl Keyspace {
         Self {
             shards: (0..shards).map(|_| shard()).collect(),
             remainders: (0..shards).map(|_| Remainder::default()).collect(),
+            parked: (0..shards).map(|_| ParkedThreads::default()).collect(),
             hasher: foldhash::fast::SeedableRandomState::random(),
             databases,
             contended: Padded::default(),
             stalled_threads: AtomicU64::new(0),
             slow_commands: Arc::default(),
             timed_hashes: AtomicIsize::new(0),
+            allows_cold_values: AtomicBool::new(false),
+            cold_store: OnceLock::new(),
             hidden: Hidden::default(),
             cut: Mutex::new(Weak::new()),
             extender: Padded::default(),
@@ -185,6 +197,19 @@ impl Keyspace {
         self.contended.0.load(Ordering::Relaxed)
     }
 
+    /// Returns `false` if no value has ever been cold. The answer holds for the shards that the caller has locked.
+    #[inline(always)]
+    pub fn may_have_cold_values(&self) -> bool {
+        self.allows_cold_values.load(Ordering::Relaxed)
+    }
+
+    /// Must be called before the first cold value enters this keyspace.
+    pub fn allow_cold_values(&self) {
+        if !self.may_have_cold_values() {
+            self.allows_cold_values.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Returns `true` if any hash has expiring fields.
     pub fn has_expiring_fields(&self) -> bool {
         self.timed_hashes.load(Ordering::Relaxed) > 0
@@ -201,7 +226,8 @@ impl Keyspace {
     }
 
     /// Empties one shard's part of a database and returns its key table.
-    pub(crate) fn take_table(&self, db: &mut Db) -> KeyTable {
+    pub(crate) fn take_table(&self, db: &mut Db, garbage: &mut Vec<Garbage>) -> KeyTable {
+        garbage.extend(db.copies.0.take().map(|copies| Garbage::Table(*copies)));
         let fields = std::mem::take(&mut db.fields);
         self.timed_hashes
             .fetch_sub(fields.len() as isize, Ordering::Relaxed);
@@ -305,7 +331,8 @@ impl Keyspace {
                     | ValueRef::Heap(_)
                     | ValueRef::List(_)
                     | ValueRef::Stream(_)
-                    | ValueRef::Extension(_) => return,
+                    | ValueRef::Extension(_)
+                    | ValueRef::Cold(_) => return,
                 }
             }
         }

@@ -4,6 +4,7 @@
 //! randomness, and receives the changes as [`effects::Effects`].
 
 pub mod access;
+pub mod cold;
 pub mod data;
 pub mod defrag;
 pub mod effects;

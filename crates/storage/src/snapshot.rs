@@ -18,6 +18,9 @@
 //! pre-images of individual elements. A big list instead shares its nodes with the snapshot, copy-on-write. No lock is
 //! held for longer than one slice, regardless of value size.
 //!
+//! Values on disk are read first, in file order. That is only a shortcut: the scan finds any value that this sweep has
+//! missed, and reads that value separately. No value becomes hot.
+//!
 //! Must not know: files, formats, the log. All output goes to a [`SnapshotSink`].
 
 mod cut;
@@ -39,7 +42,11 @@ use crate::value::{Kind, ValueRef};
 
 /// The receiver of a snapshot's data. It is called with a shard locked, so it may only write to memory.
 pub trait SnapshotSink {
-    /// Writes a whole value.
+    /// Returns `false` if the sink would ignore this key, so that its value need not be loaded.
+    fn wants(&self, _key: &[u8]) -> bool {
+        true
+    }
+    /// Writes a whole value, which is never cold.
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>);
     /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. The elements of a set or hash
     /// then arrive in arbitrary order, and expired hash fields are included. The elements of a sorted set arrive in
@@ -63,10 +70,14 @@ pub enum WalkProgress {
 }
 
 /// Writes the current keys of one database in a locked shard, without taking a snapshot.
-pub fn write_all(shard: &Shard, db: u32, sink: &mut impl SnapshotSink) {
+///
+/// # Errors
+/// Returns an error if a cold value cannot be loaded.
+pub fn write_all(shard: &Shard, db: u32, sink: &mut impl SnapshotSink) -> Result<(), SnapshotError> {
     for entry in shard.dbs[db as usize].table.iter() {
-        sink.value(&meta_of(entry, db), entry.value());
+        entry.with_loaded(|entry| sink.value(&meta_of(entry, db), entry.value()))?;
     }
+    Ok(())
 }
 
 fn meta_of(entry: &Entry, db: u32) -> KeyMeta<'_> {

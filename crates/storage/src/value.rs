@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::cold::{ColdRef, ColdValue};
 use crate::encoding::relocate::Relocator;
 use crate::encoding::size_class::MAX_SLAB_CLASS_BYTES;
 use crate::encoding::undo::{UndoOrigin, Undoable};
@@ -182,6 +183,8 @@ pub enum Value {
     Stream(Stream),
     /// A value of a type that another crate defines, such as an array or a vector set.
     Extension(Extension),
+    /// A value that is packed or on disk.
+    Cold(ColdValue),
 }
 
 /// A borrowed value.
@@ -210,6 +213,8 @@ pub enum ValueRef<'a> {
     Stream(&'a Stream),
     /// A value of a type that another crate defines, such as an array or a vector set.
     Extension(&'a Extension),
+    /// A value that is packed or on disk. A command sees one only if it declares that it needs no values.
+    Cold(ColdRef<'a>),
 }
 
 /// A mutably borrowed value.
@@ -233,6 +238,8 @@ pub enum ValueMut<'a> {
     Stream(&'a mut Stream),
     /// A value of a type that another crate defines, such as an array or a vector set.
     Extension(&'a mut Extension),
+    /// A value that is packed or on disk, and cannot be changed.
+    Cold,
 }
 
 impl ValueRef<'_> {
@@ -246,6 +253,41 @@ impl ValueRef<'_> {
             Self::Zset(_) => Kind::Zset,
             Self::Stream(_) => Kind::Stream,
             Self::Extension(v) => Kind::Extension(v.kind()),
+            Self::Cold(v) => v.form().kind(),
+        }
+    }
+
+    /// Returns the number of bytes in a string, or of elements in any other value.
+    #[inline]
+    pub fn length(&self) -> usize {
+        match self {
+            Self::Int(i) => itoa::Buffer::new().format(*i).len(),
+            Self::Str { bytes, .. } => bytes.len(),
+            Self::Heap(v) => v.as_slice().len(),
+            Self::List(v) => v.len(),
+            Self::Set(v) => v.len(),
+            Self::Hash(v) => v.len(),
+            Self::Zset(v) => v.len(),
+            Self::Stream(v) => v.len() as usize,
+            Self::Extension(v) => v.elements(),
+            Self::Cold(v) => v.form().length(),
+        }
+    }
+
+    /// Estimates the value's memory in bytes, including the part that is stored in its entry.
+    pub fn estimated_bytes(&self) -> usize {
+        const SAMPLES: usize = 8;
+        match self {
+            Self::Str { bytes, .. } => bytes.len(),
+            Self::Cold(v) => v.data().len(),
+            Self::Int(_)
+            | Self::Heap(_)
+            | Self::List(_)
+            | Self::Set(_)
+            | Self::Hash(_)
+            | Self::Zset(_)
+            | Self::Stream(_)
+            | Self::Extension(_) => self.memory_usage(SAMPLES),
         }
     }
 
@@ -261,6 +303,7 @@ impl ValueRef<'_> {
             Self::Zset(v) => v.encoding(),
             Self::Stream(v) => v.encoding(),
             Self::Extension(v) => v.encoding(),
+            Self::Cold(v) => v.form().encoding(),
         }
     }
 
@@ -275,7 +318,8 @@ impl ValueRef<'_> {
             | Self::Set(_)
             | Self::Hash(_)
             | Self::Zset(_)
-            | Self::Stream(_) => self.duplicate(),
+            | Self::Stream(_)
+            | Self::Cold(_) => self.duplicate(),
         }
     }
 
@@ -292,6 +336,7 @@ impl ValueRef<'_> {
             Self::Zset(v) => Value::Zset((*v).clone()),
             Self::Stream(v) => Value::Stream((*v).clone()),
             Self::Extension(v) => Value::Extension(v.duplicate()),
+            Self::Cold(v) => Value::Cold(ColdRef::to_owned(*v)),
         }
     }
 
@@ -299,7 +344,7 @@ impl ValueRef<'_> {
     /// the number of elements to sample (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         match self {
-            Self::Int(_) | Self::Str { .. } => 0,
+            Self::Int(_) | Self::Str { .. } | Self::Cold(_) => 0,
             Self::Heap(h) => size_of::<HeapStr>() + h.as_slice().len(),
             Self::List(v) => v.memory_usage(samples),
             Self::Set(v) => v.memory_usage(samples),
@@ -324,12 +369,18 @@ impl<'a> ValueMut<'a> {
             Value::Zset(v) => Self::Zset(v),
             Value::Stream(v) => Self::Stream(v),
             Value::Extension(v) => Self::Extension(v),
+            Value::Cold(_) => Self::Cold,
         }
     }
 
     fn undoable_any(self) -> Option<&'a mut dyn Undoable> {
         match self {
-            Self::Int(_) | Self::Str(_) | Self::List(_) | Self::Stream(_) | Self::Extension(_) => None,
+            Self::Int(_)
+            | Self::Str(_)
+            | Self::List(_)
+            | Self::Stream(_)
+            | Self::Extension(_)
+            | Self::Cold => None,
             Self::Heap(v) => Some(&mut **v),
             Self::Set(v) => v.undoable().map(|v| v as &mut dyn Undoable),
             Self::Hash(v) => Some(v),
@@ -362,13 +413,14 @@ impl Value {
             Self::Zset(v) => ValueRef::Zset(v),
             Self::Stream(v) => ValueRef::Stream(v),
             Self::Extension(v) => ValueRef::Extension(v),
+            Self::Cold(v) => ValueRef::Cold(v.as_ref()),
         }
     }
 
     /// Returns the number of allocations that the value owns. A value with many allocations is freed in the background.
     pub fn free_effort(&self) -> usize {
         match self {
-            Self::Int(_) | Self::Str(_) | Self::RawStr(_) => 0,
+            Self::Int(_) | Self::Str(_) | Self::RawStr(_) | Self::Cold(_) => 0,
             Self::Heap(_) => 1,
             Self::List(v) => v.free_effort(),
             Self::Set(v) => v.free_effort(),

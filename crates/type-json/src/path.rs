@@ -4,6 +4,7 @@
 
 mod budget;
 mod filter;
+mod hint;
 mod parse;
 mod pattern;
 mod select;
@@ -19,7 +20,7 @@ pub use parse::PathSyntaxError;
 
 use crate::document::{JsonDocument, NodeAddress};
 use crate::value::JsonNode;
-use select::PathWalk;
+use select::{PathPurpose, PathWalk};
 use syntax::PathSegment;
 
 /// Memory charged for each node that a read selects, in bytes. It includes the spare capacity of the list.
@@ -64,7 +65,7 @@ impl JsonPath {
     }
 
     /// Calls `visit` for each selected node, in the order that RFC 9535 specifies. Allocates no memory unless the path
-    /// has a regular expression or reaches deeper than 16 levels.
+    /// has a regular expression or a classic filter after `..`, or reaches deeper than 16 levels.
     ///
     /// # Errors
     /// Fails if evaluation exceeds the work limit, which grows with the size of the document. A singular path never
@@ -87,7 +88,7 @@ impl JsonPath {
         budget: &mut WorkBudget,
         mut visit: impl FnMut(JsonNode<'a>),
     ) -> Result<(), PathTooComplex> {
-        PathWalk::new(document.root(), budget).run(&self.segments, &mut |_, node| {
+        PathWalk::new(document.root(), budget, PathPurpose::Read).run(&self.segments, &mut |_, node| {
             visit(node);
             ControlFlow::Continue(())
         })
@@ -119,7 +120,7 @@ impl JsonPath {
         budget: &mut WorkBudget,
     ) -> Result<Option<JsonNode<'a>>, PathTooComplex> {
         let mut first = None;
-        PathWalk::new(document.root(), budget).run(&self.segments, &mut |_, node| {
+        PathWalk::new(document.root(), budget, PathPurpose::Read).run(&self.segments, &mut |_, node| {
             first = Some(node);
             ControlFlow::Break(())
         })?;
@@ -133,7 +134,7 @@ impl JsonPath {
         budget: &mut WorkBudget,
     ) -> Result<Vec<JsonNode<'a>>, PathTooComplex> {
         let mut nodes = Vec::new();
-        collect(&self.segments, document, budget, |_, node| {
+        collect(&self.segments, document, budget, PathPurpose::Read, |_, node| {
             nodes.push(node);
             BYTES_PER_READ_NODE
         })?;
@@ -149,7 +150,7 @@ impl JsonPath {
         locate(&self.segments, document, budget)
     }
 
-    /// Returns the selected nodes that are not inside another selected node, in document order and without duplicates.
+    /// Returns the nodes to delete or clear. None is inside another, and they are in document order.
     pub(crate) fn locate_outermost<'a>(
         &self,
         document: &'a JsonDocument,
@@ -157,17 +158,23 @@ impl JsonPath {
     ) -> Result<PathMatches<'a>, PathTooComplex> {
         let mut found = BTreeMap::<NodeAddress, _>::new();
         // A walk usually reaches a node before its descendants, so most nested nodes are never stored.
-        collect(&self.segments, document, budget, |positions, node| {
-            let mut earlier = found.range::<[u32], _>((Bound::Unbounded, Bound::Included(positions)));
-            if earlier
-                .next_back()
-                .is_some_and(|(outer, _)| positions.starts_with(outer))
-            {
-                return 0;
-            }
-            found.insert(NodeAddress::from_slice(positions), node);
-            BYTES_PER_WRITTEN_NODE + size_of_val(positions)
-        })?;
+        collect(
+            &self.segments,
+            document,
+            budget,
+            PathPurpose::Remove,
+            |positions, node| {
+                let mut earlier = found.range::<[u32], _>((Bound::Unbounded, Bound::Included(positions)));
+                if earlier
+                    .next_back()
+                    .is_some_and(|(outer, _)| positions.starts_with(outer))
+                {
+                    return 0;
+                }
+                found.insert(NodeAddress::from_slice(positions), node);
+                BYTES_PER_WRITTEN_NODE + size_of_val(positions)
+            },
+        )?;
         let mut matches: PathMatches<'a> = found.into_iter().collect();
         matches.dedup_by(|later, kept| later.0.starts_with(&kept.0));
         Ok(matches)
@@ -196,10 +203,16 @@ fn locate<'a>(
     budget: &mut WorkBudget,
 ) -> Result<PathMatches<'a>, PathTooComplex> {
     let mut matches = Vec::new();
-    collect(segments, document, budget, |positions, node| {
-        matches.push((NodeAddress::from_slice(positions), node));
-        BYTES_PER_WRITTEN_NODE + size_of_val(positions)
-    })?;
+    collect(
+        segments,
+        document,
+        budget,
+        PathPurpose::Change,
+        |positions, node| {
+            matches.push((NodeAddress::from_slice(positions), node));
+            BYTES_PER_WRITTEN_NODE + size_of_val(positions)
+        },
+    )?;
     Ok(matches)
 }
 
@@ -208,10 +221,11 @@ fn collect<'a>(
     segments: &[PathSegment],
     document: &'a JsonDocument,
     budget: &mut WorkBudget,
+    purpose: PathPurpose,
     mut store: impl FnMut(&[u32], JsonNode<'a>) -> usize,
 ) -> Result<(), PathTooComplex> {
     let (memory, mut fits) = (budget.memory.clone(), true);
-    PathWalk::new(document.root(), budget).run(segments, &mut |positions, node| {
+    PathWalk::new(document.root(), budget, purpose).run(segments, &mut |positions, node| {
         let bytes = store(positions, node);
         fits = memory.as_ref().is_none_or(|memory| memory.take(bytes).is_ok());
         if fits {

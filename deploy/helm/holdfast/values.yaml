@@ -1,4 +1,7 @@
-# `standalone` or `cluster`. Do not change it after the installation.
+# Do not change the mode after the installation.
+#   standalone   one server
+#   failover     one shard on three pods, which act as one server
+#   cluster      several shards
 mode: standalone
 
 image:
@@ -9,6 +12,17 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+failover:
+  # With `true`, the third pod votes but has no data and no clients. Do not change it after the installation.
+  witness: false
+  witnessStorageSize: 1Gi
+  witnessResources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 256Mi
+
 cluster:
   # The initial layout. Do not change it after the installation.
   primaries: 3
@@ -18,21 +32,22 @@ cluster:
 
 auth:
   # The default user's password. If it is empty, the chart generates one.
-  # A cluster stores its users, so change its password as described in docs/guide/cluster.md before you change it here.
+  # The modes `failover` and `cluster` store their users, so change the password
+  # as described in docs/guide/cluster.md before you change it here.
   password: ""
-  # Your own secret, with the key `password`. A cluster also needs the key `bus-secret`.
+  # Your own secret, with the key `password`. The modes `failover` and `cluster` also need the key `bus-secret`.
   existingSecret: ""
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt. If it is set, all ports use TLS.
-  # In a cluster, the certificate must allow both server and client authentication.
+  # With several pods, the certificate must allow both server and client authentication.
   existingSecret: ""
   requireClientCertificates: false
 
 networkPolicy:
   # Restricts incoming connections, if the network plugin supports it. The pods of this release always reach each other.
   enabled: true
-  # The peers that may use the client port, as in `from` of a NetworkPolicy. The default is this namespace.
+  # The peers that may use the client ports, as in `from` of a NetworkPolicy. The default is this namespace.
   clients:
     - podSelector: {}
   # The peers that may use the admin port, such as Prometheus. The default is all namespaces.
@@ -41,6 +56,13 @@ networkPolicy:
 
 # More lines for holdfast.conf. They override the chart's lines. Keep `maxmemory` well below the memory limit.
 config: ""
+
+# See docs/guide/cold-values.md.
+coldValues:
+  # Compress idle values in memory.
+  compression: false
+  # Move rarely used values to the data volume when memory is short. Raise persistence.size to match.
+  disk: false
 
 persistence:
   size: 8Gi

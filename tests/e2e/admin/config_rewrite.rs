@@ -40,12 +40,17 @@ const UNCHANGED_DIRECTIVES: &[&str] = &[
     "proc-title-template",
     "replicaof",
     "requirepass",
+    "sentinel-port",
+    "sentinel-tls-port",
     "slaveof",
     "socket-mark-id",
+    "standalone-port",
+    "standalone-tls-port",
     "supervised",
     "syslog-enabled",
     "syslog-facility",
     "threads",
+    "tier-dir",
     "unixsocket",
 ];
 /// A value that needs quoting and is not valid UTF-8.

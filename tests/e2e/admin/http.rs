@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod metrics;
 mod probes;
+mod standalone_port;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -349,7 +349,7 @@ fn stalled_tls_handshake_times_out() -> Result<()> {
         anyhow::bail!("they met");
     };
     let text = String::from_utf8_lossy(&text);
-    ensure!(text.contains("handshake timeout"), "{text}");
+    ensure!(text.contains("did not answer in time"), "{text}");
     Ok(())
 }
 

@@ -377,7 +377,6 @@ fn the_raft_log_evicts_no_keys() -> Result<()> {
     wait_until("the cluster serves", || {
         Ok(!node.call(&["SET", "a", "1"])?.is_error())
     })?;
-    let memory = |field| number(&mut node.connect()?, "memory", field);
     let large = "x".repeat(200_000);
     ensure!(node.call(&["FT.DICTADD", "d", &large])? == Reply::Integer(1));
     for n in 0..10 {
@@ -395,7 +394,7 @@ fn the_raft_log_evicts_no_keys() -> Result<()> {
     for n in 0..8 {
         node.text(&["FUNCTION", "LOAD", "REPLACE", &library("big", n)])?;
     }
-    let exempt = memory("mem_not_counted_for_evict")?;
+    let exempt = holdfast_tests::ask::uncounted_bytes(&mut node.connect()?)?;
     ensure!(exempt >= 600_000, "{exempt} bytes are exempt from maxmemory");
     ensure!(number(&mut node.connect()?, "stats", "evicted_keys")? == 0);
     wait_until("the key is kept", || {

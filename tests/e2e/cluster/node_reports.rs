@@ -1,10 +1,12 @@
 //! Tests of how cluster nodes are reported to operators, and of node removal.
 
 use anyhow::{Context, Result, ensure};
+use holdfast_tests::ask::number;
 use holdfast_tests::cluster::redis_cli;
 use holdfast_tests::nodes::{self, Node, meet, one_shard};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
+use nix::sys::signal::Signal;
 
 /// Runs CLUSTER NODES on the node `by` and returns the line for the node `id`.
 fn shown(by: &Node, id: &str) -> Result<String> {
@@ -114,5 +116,59 @@ fn a_shard_that_is_lost_for_good_can_be_forgotten() -> Result<()> {
     nodes[3].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     wait_until("the cluster serves", || {
         Ok(nodes[3].call(&["SET", "a", "1"])? == Reply::ok())
+    })
+}
+
+/// Returns the value of the field `name` in a reply that alternates names and values.
+fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let elements = map.elements()?;
+    let pair = elements.chunks(2).find(|pair| pair[0].text() == Some(name))?;
+    pair.get(1).copied()
+}
+
+#[test]
+fn cluster_shards_shows_the_zone_of_each_node_that_has_one() -> Result<()> {
+    let nodes = [Node::start(&[("availability-zone", "west")])?, Node::start(&[])?];
+    meet(&nodes[0], &nodes[1])?;
+    let ids = [
+        nodes[0].text(&["CLUSTER", "MYID"])?,
+        nodes[1].text(&["CLUSTER", "MYID"])?,
+    ];
+    for by in &nodes {
+        wait_until("both nodes are shown with their zones", || {
+            let shards = by.call(&["CLUSTER", "SHARDS"])?;
+            let shards = shards.elements().context("no shards")?;
+            let zone = |id: &String| {
+                let mut shown = shards
+                    .iter()
+                    .filter_map(|shard| field(shard, "nodes")?.elements())
+                    .flatten();
+                let node = shown.find(|node| field(node, "id").and_then(Reply::text) == Some(id))?;
+                Some(field(node, "availability-zone").and_then(Reply::text))
+            };
+            Ok(ids.each_ref().map(zone) == [Some(Some("west")), Some(None)])
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn messages_for_a_suspended_node_count_as_link_memory() -> Result<()> {
+    const MESSAGE_BYTES: u64 = 1 << 20;
+    let nodes = nodes::start(2, &[])?;
+    let mut client = nodes[0].connect()?;
+    let message = "x".repeat(MESSAGE_BYTES as usize);
+    nodes[1].server()?.signal(Signal::SIGSTOP)?;
+    wait_until("the messages are counted", || {
+        client.call(&["PUBLISH", "channel", &message])?;
+        let stats = client.command("MEMORY STATS")?;
+        Ok(
+            field(&stats, "cluster.links").and_then(Reply::integer) > Some(2 * MESSAGE_BYTES as i64)
+                && number(&mut client, "memory", "mem_cluster_links")? > 2 * MESSAGE_BYTES,
+        )
+    })?;
+    nodes[1].server()?.signal(Signal::SIGCONT)?;
+    wait_until("the messages are sent or dropped", || {
+        Ok(number(&mut client, "memory", "mem_cluster_links")? < MESSAGE_BYTES)
     })
 }

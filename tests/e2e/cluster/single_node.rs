@@ -201,3 +201,27 @@ fn redis_cli_checks_and_fixes_a_node() -> Result<()> {
     assert!(info.contains("[OK] 0 keys in 1 masters."), "{info}");
     Ok(())
 }
+
+#[test]
+fn countkeysinslot_counts_the_selected_database() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let server = Server::start(
+        Role::Subject,
+        &options(dir.path())?.directive("cluster-databases", "3"),
+    )?;
+    let mut client = server.connect()?;
+    ensure!(is_ok(&client.command("CLUSTER ADDSLOTSRANGE 0 16383")?));
+    serves(&mut client)?;
+    for line in ["SET a 1", "SELECT 1", "MSET {a}1 1 {a}2 2"] {
+        ensure!(is_ok(&client.command(line)?), "{line}");
+    }
+    for (db, keys) in [(0, 1), (1, 2), (2, 0)] {
+        client.command(&format!("SELECT {db}"))?;
+        let count = "CLUSTER COUNTKEYSINSLOT 15495";
+        assert_eq!(client.command(count)?, Reply::Integer(keys));
+        client.command("MULTI")?;
+        client.command(count)?;
+        assert_eq!(client.command("EXEC")?, Reply::Array(vec![Reply::Integer(keys)]));
+    }
+    Ok(())
+}

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::cluster::torture::{self, FaultSchedule, FixedSettings, RunLength, TortureSettings};
+use holdfast_tests::cluster::torture::{
+    self, ClusterShape, FaultSchedule, FixedSettings, RunLength, TortureSettings,
+};
 
 #[test]
 #[ignore = "needs root"]
@@ -17,9 +19,9 @@ fn single_faults_leave_every_slot_writable() -> Result<()> {
         schedule: Some(FaultSchedule::Single),
         replicas: Some(2),
         min_in_sync_replicas: Some(1),
-        persistence: None,
+        ..FixedSettings::default()
     };
-    check("torture-single", fixed)
+    check("torture-single", fixed, 40)
 }
 
 #[test]
@@ -30,10 +32,34 @@ fn overlapping_faults_cause_no_anomaly() -> Result<()> {
         replicas: Some(1),
         ..FixedSettings::default()
     };
-    check("torture-overlapping", fixed)
+    check("torture-overlapping", fixed, 40)
 }
 
-fn check(folder: &str, fixed: FixedSettings) -> Result<()> {
+#[test]
+#[ignore = "needs root"]
+fn faults_only_pause_the_standalone_ports_of_one_shard() -> Result<()> {
+    let fixed = FixedSettings {
+        schedule: Some(FaultSchedule::Single),
+        min_in_sync_replicas: Some(1),
+        standalone: Some(ClusterShape::OneShard),
+        ..FixedSettings::default()
+    };
+    check("torture-one-shard", fixed, 15)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn faults_only_pause_the_standalone_ports_of_three_shards() -> Result<()> {
+    let fixed = FixedSettings {
+        schedule: Some(FaultSchedule::Overlapping),
+        replicas: Some(1),
+        standalone: Some(ClusterShape::ThreeShards),
+        ..FixedSettings::default()
+    };
+    check("torture-three-shards", fixed, 15)
+}
+
+fn check(folder: &str, fixed: FixedSettings, seconds: u64) -> Result<()> {
     let seed = match std::env::var("TORTURE_SEED") {
         Ok(text) => text.parse().context("TORTURE_SEED must be a number")?,
         Err(_) => u64::from(rand::random::<u32>()),
@@ -42,7 +68,7 @@ fn check(folder: &str, fixed: FixedSettings) -> Result<()> {
     let settings = TortureSettings {
         failover_time: Duration::from_secs(3),
         outage_limit: Duration::from_secs(60),
-        ..TortureSettings::new(seed, fixed, RunLength::Time(Duration::from_secs(40)), output)?
+        ..TortureSettings::new(seed, fixed, RunLength::Time(Duration::from_secs(seconds)), output)?
     };
     println!(
         "{settings}; to repeat: TORTURE_SEED={seed} ./run-tests --workspace --test e2e cluster::torture::"
@@ -50,15 +76,16 @@ fn check(folder: &str, fixed: FixedSettings) -> Result<()> {
     let report = torture::run(&settings)?;
     println!("{report}\n{:?}", report.faults);
     let read = |name| std::fs::read_to_string(settings.output.join(name)).unwrap_or_default();
+    // The reason comes last, because a CI system may keep only the last lines.
     ensure!(
         report.is_clean(),
-        "{:.4000}\n{}",
-        read("anomalies.log"),
-        read("faults.log")
+        "{}{:.2000}\n{settings}: {report}",
+        read("faults.log"),
+        read("anomalies.log")
     );
     ensure!(
-        !report.faults.is_empty() && report.writes > 0,
-        "the run tested nothing"
+        !report.faults.is_empty() && report.writes > 0 && (report.pipelines > 0) == settings.is_standalone,
+        "the run tested nothing: {settings}: {report}"
     );
     Ok(())
 }

@@ -116,3 +116,16 @@ fn a_reply_over_the_hard_limit_is_not_built() -> Result<()> {
     assert_eq!(reply.len(), 11, "the head and ten values");
     Ok(())
 }
+
+#[test]
+fn no_reply_follows_one_that_exceeded_the_limit() -> Result<()> {
+    let options = Options::new().directive("client-output-buffer-limit", "normal 1mb 0 0");
+    let server = Server::start(Role::Subject, &options)?;
+    let mut client = server.connect()?;
+    let element = "x".repeat(10_000);
+    client.pipeline(&vec![vec!["RPUSH", "list", &element]; 200])?;
+    client.send_raw(b"LRANGE list 0 -1\r\nECHO next\r\n")?;
+    let received = client.receive();
+    assert!(received.is_err(), "{received:?}");
+    Ok(())
+}

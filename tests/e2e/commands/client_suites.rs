@@ -56,8 +56,21 @@ fn cluster_clients_see_no_error_while_the_cluster_changes() -> Result<()> {
 
 #[test]
 #[ignore = "needs python3"]
+fn sentinel_clients_move_from_redis_and_survive_failovers() -> Result<()> {
+    run("sentinel", &[])
+}
+
+#[test]
+#[ignore = "needs python3"]
 fn frameworks_do_their_jobs() -> Result<()> {
     run("frameworks", &[])
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn job_queues_lose_nothing_when_the_primary_is_killed() -> Result<()> {
+    let programs = "--only=Celery,BullMQ";
+    run("jobs", &[programs, "--through=replica", "--kills=1"])
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Sends 80,000 random commands to Holdfast and the oracles, and compares every reply and the final data.
+//! Sends over 80,000 random commands to Holdfast and the oracles, and compares every reply and the final data.
 //!
 //! `HOLDFAST_DIFFERENTIAL_COMMANDS` sets the number of commands per seed. To replay a single seed, run `cargo run -p
 //! holdfast-tests --bin torture -- differential --against redis8 --seed N`.
@@ -6,13 +6,15 @@
 use anyhow::Result;
 use holdfast_tests::differential::oracle::Oracle;
 use holdfast_tests::differential::situation::Situation;
-use holdfast_tests::differential::{Config, recording, run};
+use holdfast_tests::differential::{Config, examples, recording, run};
 
 const COMMANDS: u64 = 20_000;
 
 fn differential(against: Oracle, seed: u64) -> Result<()> {
     let commands = match std::env::var("HOLDFAST_DIFFERENTIAL_COMMANDS") {
         Ok(text) => text.parse()?,
+        // Changes of users are slow in a cluster.
+        Err(_) if against == Oracle::Holdfast => COMMANDS / 8,
         Err(_) => COMMANDS,
     };
     let report = run(&Config::new(against, seed, commands))?;
@@ -44,6 +46,12 @@ fn matches_redis_7_with_seed_1() -> Result<()> {
 #[ignore = "needs redis-server"]
 fn matches_redis_7_with_seed_2() -> Result<()> {
     differential(Oracle::Redis7, 2)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_forwarding_replica_matches_a_single_server() -> Result<()> {
+    differential(Oracle::Holdfast, 7)
 }
 
 #[test]
@@ -85,34 +93,17 @@ fn matches_redis_8_in_each_situation_needs_oracles() -> Result<()> {
     Ok(())
 }
 
-/// An exception that is common to all oracles counts as used if one of them needs it.
 #[test]
-#[ignore = "slow"]
-fn manual_every_exception_is_used() -> Result<()> {
-    let mut reports = Vec::new();
-    for against in [Oracle::Redis7, Oracle::Redis8, Oracle::Valkey9] {
-        reports.push(run(&Config {
-            keep_going: true,
-            ..Config::new(against, 7, 1_000_000)
-        })?);
-    }
-    let situation = Situation::Cluster;
-    reports.push(run(&Config {
-        situation,
-        events: false,
-        ..Config::new(Oracle::Redis8, 6, 2000)
-    })?);
-    let is_used = |reason: &str| {
-        reports
-            .iter()
-            .any(|report| report.explained.contains(reason) && !report.unused.contains(&reason))
-    };
-    let unused: Vec<_> = reports
-        .iter()
-        .flat_map(|report| &report.unused)
-        .filter(|reason| !is_used(reason))
-        .collect();
-    assert!(unused.is_empty(), "remove these exceptions: {unused:#?}");
+#[ignore = "needs redis-server, Redis 8.8 and Valkey 9.1"]
+fn every_exception_has_an_example_needs_oracles() -> Result<()> {
+    let outcome = examples::run()?;
+    assert!(outcome.faulty.is_empty(), "{}", outcome.faulty.join("\n\n"));
+    assert_eq!(
+        Vec::from_iter(outcome.unused),
+        // The servers agree on these commands, but Redis takes too long.
+        ["very high array indexes: Redis's DEBUG DIGEST hashes every empty slot"],
+        "remove these exceptions, or add programs to tests/harness/differential/explained/examples.txt"
+    );
     Ok(())
 }
 

@@ -100,7 +100,10 @@ fn replicas_follow_and_every_expired_key_is_counted_once() -> Result<()> {
         client.pipeline(&(first..first + BATCH).map(set).collect::<Vec<_>>())?;
     }
     wait_until("all keys have expired", || Ok(size(&mut client)? == 0))?;
-    assert_eq!(ask::number(&mut client, "stats", "expired_keys")?, keys as u64);
+    // The cron thread publishes its counters at the end of its tick.
+    wait_until("each key is counted once", || {
+        Ok(ask::number(&mut client, "stats", "expired_keys")? == keys as u64)
+    })?;
     holdfast_tests::replication::wait_for_sync(&primary, &replica)?;
     assert_eq!(size(&mut replica.connect()?)?, 0);
     Ok(())

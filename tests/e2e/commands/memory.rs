@@ -395,14 +395,14 @@ fn maxmemory_holds_within_one_percent_under_eviction() -> Result<()> {
     let server = start("allkeys-lru")?;
     let mut client = server.connect()?;
     ask::text(&mut client, "DEBUG POPULATE 60000 small 300")?;
-    let limit = ask::number(&mut client, "memory", "used_memory")?;
+    let limit = ask::counted_bytes(&mut client)?;
     ask::text(
         &mut client,
         &format!("CONFIG SET maxmemory {limit} maxmemory-eviction-tenacity 1"),
     )?;
     for n in 0..40 {
         fill(&mut client, &format!("large:{n}"), 40_000)?;
-        let used = ask::number(&mut client, "memory", "used_memory")?;
+        let used = ask::counted_bytes(&mut client)?;
         assert!(used.abs_diff(limit) < limit / 100, "{used} after {n} writes");
     }
     Ok(())
@@ -413,7 +413,7 @@ fn maxmemory_holds_within_one_percent_under_eviction() -> Result<()> {
 fn small_writes_on_two_workers_stop_at_maxmemory() -> Result<()> {
     let server = start("noeviction")?;
     let mut clients = <[Client; 2]>::from(connect_to_different_workers(&server)?);
-    let limit = ask::number(&mut clients[0], "memory", "used_memory")? + MB;
+    let limit = ask::counted_bytes(&mut clients[0])? + MB;
     ask::text(&mut clients[0], &format!("CONFIG SET maxmemory {limit}"))?;
     let (value, mut stored) = ("v".repeat(1000), 0);
     while !clients[stored % 2]
@@ -431,7 +431,7 @@ fn small_writes_on_two_workers_stop_at_maxmemory() -> Result<()> {
 fn lrfu_keeps_a_key_that_is_in_use_through_a_scan() -> Result<()> {
     let server = start("allkeys-lrfu")?;
     let mut client = server.connect()?;
-    let limit = ask::number(&mut client, "memory", "used_memory")? + MB;
+    let limit = ask::counted_bytes(&mut client)? + MB;
     ask::text(&mut client, &format!("CONFIG SET maxmemory {limit}"))?;
     ask::text(&mut client, "SET hot v")?;
     let value = "v".repeat(1000);
@@ -465,7 +465,7 @@ fn a_write_that_waits_for_eviction_does_not_block_reads() -> Result<()> {
     wait_until("the reader is blocked", || {
         Ok(ask::number(&mut writer, "clients", "blocked_clients")? == 1)
     })?;
-    let limit = ask::number(&mut writer, "memory", "used_memory")?;
+    let limit = ask::counted_bytes(&mut writer)?;
     ask::text(
         &mut writer,
         &format!("CONFIG SET maxmemory {limit} maxmemory-eviction-tenacity 0"),
@@ -481,7 +481,7 @@ fn a_write_that_waits_for_eviction_does_not_block_reads() -> Result<()> {
         vec!["SET", "waiting", "done"],
     ])?;
     ensure!(!replies.iter().any(Reply::is_error), "{replies:?}");
-    let used_after_set = ask::number(&mut writer, "memory", "used_memory")?;
+    let used_after_set = ask::counted_bytes(&mut writer)?;
     assert!(
         used_after_set < limit + 2 * MB,
         "SET did not wait: {used_after_set} of {limit}"
@@ -492,14 +492,41 @@ fn a_write_that_waits_for_eviction_does_not_block_reads() -> Result<()> {
         !value.is_error() && value.text() != Some("done"),
         "GET returned {value:?}"
     );
-    let used_after_get: u64 = info
-        .text()
-        .and_then(|text| text.lines().find_map(|line| line.strip_prefix("used_memory:")))
-        .context("INFO has no used_memory")?
-        .parse()?;
+    let used_after_get = ask::counted_bytes_in(&info)?;
     assert!(
         used_after_get > limit + 2 * MB,
         "GET waited: {used_after_get} of {limit}"
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_small_cache_holds_about_as_many_keys_with_many_threads() -> Result<()> {
+    let cached_keys = |threads: usize| -> Result<i64> {
+        let options = Options::new()
+            .threads(threads)
+            .directive("appendonly", "yes")
+            .directive("maxmemory", "5mb")
+            .directive("maxmemory-policy", "allkeys-lru");
+        let server = Server::start(Role::Subject, &options)?;
+        let mut clients: Vec<Client> = (0..threads).map(|_| server.connect()).collect::<Result<_>>()?;
+        let value = "v".repeat(300);
+        for batch in 0..100 {
+            let set = |n| vec!["SET".to_owned(), format!("{batch}:{n}"), value.clone()];
+            let replies = clients[batch % threads].pipeline(&(0..200).map(set).collect::<Vec<_>>())?;
+            ensure!(
+                replies.iter().all(|reply| *reply == Reply::ok()),
+                "{:?}",
+                replies.last()
+            );
+        }
+        clients[0].command("DBSIZE")?.integer().context("a number")
+    };
+    let (few, many) = (cached_keys(1)?, cached_keys(12)?);
+    ensure!(
+        many > few * 8 / 10,
+        "{few} keys with one thread, {many} with twelve"
     );
     Ok(())
 }

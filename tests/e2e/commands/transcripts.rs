@@ -19,8 +19,24 @@ const RECORDING_RUNS: usize = 3;
 
 #[test]
 fn transcripts_pass_on_holdfast() -> Result<()> {
+    check_holdfast(&Options::new())
+}
+
+#[test]
+fn transcripts_pass_with_every_value_on_disk() -> Result<()> {
+    let options = Options::new()
+        .directive("cool-after-every-command", "yes")
+        .directive("tier-read-threads", "2");
+    check_holdfast(
+        &options
+            .directive("tier-dir", "tier")
+            .directive("tier-read-timeout", "30000"),
+    )
+}
+
+fn check_holdfast(options: &Options) -> Result<()> {
     check_each(|transcript| {
-        let server = start(Role::Subject, transcript)?;
+        let server = start(Role::Subject, options.clone(), transcript)?;
         run(transcript, &mut Sockets::new(&server))
             .map_err(|error| anyhow::anyhow!("{error:#}\n  the server's log ends with\n{}", server.log()))
     })
@@ -92,7 +108,7 @@ fn observe(
     transcript: &Transcript,
     earlier: Option<&TranscriptRecording>,
 ) -> Result<TranscriptRecording> {
-    let server = start(server.role, transcript)?;
+    let server = start(server.role, Options::new(), transcript)?;
     Ok(TranscriptRecording::observe(
         transcript,
         &mut Sockets::new(&server),
@@ -121,7 +137,7 @@ fn transcripts() -> Result<Vec<Transcript>> {
     if std::env::var_os("UPDATE").is_some() {
         FILL_IN.call_once(|| {
             for transcript in &Transcript::selected().expect("the transcripts are valid") {
-                let server = start(Role::Redis8, transcript).expect("Redis 8.8 starts");
+                let server = start(Role::Redis8, Options::new(), transcript).expect("Redis 8.8 starts");
                 fill_in(transcript, &mut Sockets::new(&server)).expect("the transcript runs");
             }
         });
@@ -129,8 +145,7 @@ fn transcripts() -> Result<Vec<Transcript>> {
     Transcript::selected()
 }
 
-fn start(role: Role, transcript: &Transcript) -> Result<Server> {
-    let mut options = Options::new();
+fn start(role: Role, mut options: Options, transcript: &Transcript) -> Result<Server> {
     if transcript.needs_cluster() {
         // Set the bus port explicitly, because the client port plus 10000 may not be a valid port.
         options = options

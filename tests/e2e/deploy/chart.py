@@ -1,6 +1,6 @@
 """Lints, renders and validates the Helm chart, then runs its pods as Docker containers.
 
-Usage: chart.py IMAGE standalone|cluster GUIDE_COMMAND
+Usage: chart.py IMAGE standalone|failover|cluster GUIDE_COMMAND
 
 GUIDE_COMMAND is the Helm command of docs/guide/install.md, with `template` instead of `install`.
 """
@@ -21,7 +21,11 @@ import yaml
 IMAGE, MODE, GUIDE_COMMAND = sys.argv[1:]
 CHART = "deploy/helm/holdfast"
 NETWORK = f"holdfast-chart-{os.getpid()}"
-CLUSTER_VALUES = "cluster.primaries=1,cluster.replicasPerPrimary=2,tls.existingSecret=tls,tls.requireClientCertificates=true"
+VALUES = {
+    "standalone": "",
+    "failover": "failover.witness=true",
+    "cluster": "cluster.primaries=1,cluster.replicasPerPrimary=2,tls.existingSecret=tls,tls.requireClientCertificates=true",
+}
 
 
 def run(*command):
@@ -29,14 +33,15 @@ def run(*command):
 
 
 def render(values):
-    """Returns the validated resources by kind. The headless service has the key "Headless"."""
+    """Returns the validated resources by kind. The headless service has the key "Headless", and the witness "Witness"."""
     values = "--set=image.repository={},image.tag={},".format(*IMAGE.split(":")) + values
     run("helm", "lint", "--strict", CHART, values)
     resources = {}
     for resource in filter(None, yaml.safe_load_all(run("helm", "template", "test", CHART, values))):
         kubernetes_validate.validate(resource, "1.33", strict=True)
         is_headless = resource.get("spec", {}).get("clusterIP") == "None"
-        resources["Headless" if is_headless else resource["kind"]] = resource
+        is_witness = resource["metadata"]["name"].endswith("-witness")
+        resources["Headless" if is_headless else "Witness" if is_witness else resource["kind"]] = resource
     return resources
 
 
@@ -72,9 +77,13 @@ def start_pod(pod, host, root):
                f"--network-alias={host}", *options, container["image"], *container["command"], *args)
 
 
+def port_number(container, name):
+    return next(port["containerPort"] for port in container["ports"] if port["name"] == name)
+
+
 def wait_for_probes(container, name):
     probe = container["readinessProbe"]["httpGet"]
-    port = next(port["containerPort"] for port in container["ports"] if port["name"] == probe["port"])
+    port = port_number(container, probe["port"])
     address = run("docker", "inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name)
     url = f"{probe['scheme']}://{address}:{port}{probe['path']}"
     deadline = time.monotonic() + 180
@@ -87,45 +96,89 @@ def wait_for_probes(container, name):
         assert f"{'0' * 32}:{port:04X}" in run("docker", "exec", name, "cat", "/proc/net/tcp6")
 
 
-def check_commands(resources, name):
-    cli = ["docker", "exec", name, "redis-cli", "-c"]
+def redis_cli(resources, name, service_port=None, log_in=True):
+    """Returns the command for the pod's port behind a port of the service, or else for the node's own port."""
+    target = {port["port"]: port["targetPort"] for port in resources["Service"]["spec"]["ports"]}
+    container = resources["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
+    port = port_number(container, target[service_port] if service_port else "redis")
+    cli = ["docker", "exec", name, "redis-cli", "-p", str(port)]
     if MODE == "cluster":
         tls = "/etc/holdfast/tls"
         cli += ["--tls", "--cacert", f"{tls}/ca.crt", "--cert", f"{tls}/tls.crt", "--key", f"{tls}/tls.key"]
-    assert run(*cli, "ping").startswith("NOAUTH")
-    cli += ["--no-auth-warning", "-a", base64.b64decode(resources["Secret"]["data"]["password"])]
-    assert run(*cli, "config", "get", "cluster-failover-time").endswith("5000")
-    # A stalled machine can cause a failover, so retry.
+    password = base64.b64decode(resources["Secret"]["data"]["password"])
+    return cli + (["--no-auth-warning", "-a", password] if log_in else [])
+
+
+def wait_for_reply(expected, *command):
+    """Retries, because a stalled machine can cause a failover."""
     deadline = time.monotonic() + 180
-    while (reply := run(*cli, "set", "key", "value")) != "OK":
+    while expected not in (reply := run(*command)):
         assert time.monotonic() < deadline, reply
         time.sleep(0.5)
+
+
+def check_commands(resources, names):
+    assert run(*redis_cli(resources, names[-1], 6379, log_in=False), "ping").startswith("NOAUTH")
+    cli = redis_cli(resources, names[-1], 6379)
+    assert run(*cli, "config", "get", "cluster-failover-time").endswith("5000")
+    wait_for_reply("OK", *cli, "-c", "set", "key", "value")
+    if MODE == "cluster":
+        for name in names:
+            wait_for_reply("value", *redis_cli(resources, name, 6380), "get", "key")
+
+
+def check_failover(resources, names):
+    *data, witness = names
+    replica, primary = sorted(data, key=lambda name: run(*redis_cli(resources, name), "role").startswith("master"))
+    wait_for_reply("cluster_raft_voters:3", *redis_cli(resources, replica), "cluster", "info")
+    cli = [*redis_cli(resources, replica, 6379), "-n", "15"]
+    wait_for_reply("OK", *cli, "mset", "a", "first", "b", "second")
+    wait_for_reply("cluster_in_sync_replicas:1", *redis_cli(resources, primary), "cluster", "info")
+    run("docker", "kill", primary)
+    wait_for_reply("first\nsecond", *cli, "mget", "a", "b")
+    assert run(*redis_cli(resources, witness), "info", "keyspace") == "# Keyspace"
+
+
+def selects(resources, service, stateful_set):
+    labels = resources[stateful_set]["spec"]["template"]["metadata"]["labels"]
+    return resources[service]["spec"]["selector"].items() <= labels.items()
 
 
 def main(cleanup):
     if MODE == "cluster":
         assert "cache-holdfast-5.cache-holdfast-pods" in run("sh", "-c", GUIDE_COMMAND)
-    resources = render(f"mode={MODE},config=cluster-failover-time 5000," + (CLUSTER_VALUES if MODE == "cluster" else ""))
-    assert ("PodDisruptionBudget" in resources) == (MODE == "cluster")
+    if MODE == "failover":
+        default = render("mode=failover")
+        assert default["StatefulSet"]["spec"]["replicas"] == 3 and "Witness" not in default
+        assert "primaries 1\ncluster-replicas-per-primary 2\n" in default["ConfigMap"]["data"]["holdfast.conf"]
+    resources = render(f"mode={MODE},config=cluster-failover-time 5000,{VALUES[MODE]}")
+    assert ("PodDisruptionBudget" in resources) == (MODE != "standalone")
     assert "\nmaxmemory 644245094\n" in resources["ConfigMap"]["data"]["holdfast.conf"]
     own_pods, *others = resources["NetworkPolicy"]["spec"]["ingress"]
-    assert own_pods == {"from": [{"podSelector": resources["StatefulSet"]["spec"]["selector"]}]}
-    assert [rule["ports"] for rule in others] == [[{"port": "admin"}], [{"port": "redis"}]]
+    assert own_pods == {"from": [{"podSelector": {"matchLabels": resources["Headless"]["spec"]["selector"]}}]}
+    open_ports = ["admin", "redis"] + (["standalone"] if MODE != "standalone" else [])
+    assert [rule["ports"] for rule in others] == [[{"port": port}] for port in open_ports]
     root = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
     write_volumes(resources, root)
     run("docker", "network", "create", NETWORK)
     cleanup.callback(run, "docker", "network", "rm", NETWORK)
 
-    spec = resources["StatefulSet"]["spec"]
-    assert spec["serviceName"] == resources["Headless"]["metadata"]["name"]
-    pod, names = spec["template"]["spec"], []
-    for index in range(spec["replicas"]):
-        host = f"{resources['StatefulSet']['metadata']['name']}-{index}.{spec['serviceName']}"
-        names.append(start_pod(pod, host, root))
-        cleanup.callback(run, "docker", "rm", "-fv", names[-1])
-    for name in names:
-        wait_for_probes(pod["containers"][0], name)
-    check_commands(resources, names[-1])
+    pods = {}
+    for kind in ["StatefulSet", "Witness"] if MODE == "failover" else ["StatefulSet"]:
+        spec = resources[kind]["spec"]
+        assert spec["serviceName"] == resources["Headless"]["metadata"]["name"]
+        assert selects(resources, "Headless", kind) and selects(resources, "Service", kind) == (kind != "Witness")
+        for index in range(spec["replicas"]):
+            host = f"{resources[kind]['metadata']['name']}-{index}.{spec['serviceName']}"
+            name = start_pod(spec["template"]["spec"], host, root)
+            cleanup.callback(run, "docker", "rm", "-fv", name)
+            pods[name] = spec["template"]["spec"]["containers"][0]
+    assert len(pods) == (1 if MODE == "standalone" else 3)
+    for name, container in pods.items():
+        wait_for_probes(container, name)
+    check_commands(resources, list(pods))
+    if MODE == "failover":
+        check_failover(resources, list(pods))
 
 
 if not shutil.which("helm"):

@@ -5,13 +5,16 @@
 //! because Docker Desktop offers nothing else.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::docker::{poll_slowly, repository};
+use holdfast_tests::client::Client;
+use holdfast_tests::docker::{docker, poll_slowly, repository};
 use holdfast_tests::page;
 
 use super::guide::INSTALL;
 use super::project::Project;
 use super::writer::ContainerWriter;
 
+const README: &str = include_str!("../../../README.md");
+const FAILOVER_NODES: [&str; 3] = ["failover-1", "failover-2", "failover-3"];
 const NODES: [&str; 6] = ["node-1", "node-2", "node-3", "node-4", "node-5", "node-6"];
 const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
 const SENTINELS: [&str; 3] = ["sentinel-1", "sentinel-2", "sentinel-3"];
@@ -40,6 +43,13 @@ fn single_server_keeps_its_data() -> Result<()> {
 
 #[test]
 #[ignore = "needs Docker"]
+fn one_address_survives_the_loss_of_the_primary() -> Result<()> {
+    let project = Project::start("failover", &[&["failover"], &FAILOVER_NODES[..]].concat())?;
+    exercise_failover(&project).with_context(|| project.logs())
+}
+
+#[test]
+#[ignore = "needs Docker"]
 fn cluster_loses_no_acknowledged_write() -> Result<()> {
     let project = Project::start("cluster", &NODES)?;
     exercise_cluster(&project).with_context(|| project.logs())
@@ -52,12 +62,73 @@ fn sentinel_loses_no_replicated_write() -> Result<()> {
     exercise_sentinel(&project).with_context(|| project.logs())
 }
 
+fn exercise_failover(project: &Project) -> Result<()> {
+    let port = project.ports["failover"];
+    let wait_until_healthy = || {
+        poll_slowly("both replicas are in sync", || {
+            let is_protected = |page: String| page.contains("\nredis_cluster_in_sync_replicas 2");
+            Ok(FAILOVER_NODES
+                .iter()
+                .all(|node| project.metrics(node).is_ok_and(is_protected)))
+        })
+    };
+    wait_until_healthy()?;
+    let [up, set] = page::block::<2>(README, "Add failover")?;
+    ensure!(up == "docker compose --profile failover up -d --wait", "{up}");
+    let set = page::substitute(set, "6400", &port.to_string())?;
+    poll_slowly("the proxy has found a node", || {
+        Ok(project.ask("failover", "PING") == "PONG")
+    })?;
+    page::run(&[(set, "OK".to_owned())], &repository(), str::to_owned)?;
+    let writers = [
+        ContainerWriter::start("failover-host", "host", &format!("echo -p {port}"), 0)?,
+        ContainerWriter::start("failover-app", &project.network(), "echo -h failover", 0)?,
+    ];
+    let progress = || writers.iter().try_for_each(ContainerWriter::wait_for_progress);
+    let primary = || {
+        project
+            .primaries(&FAILOVER_NODES)
+            .pop()
+            .context("there is no primary")
+    };
+
+    // The proxy spreads these connections over the nodes. Those to the two replicas must survive.
+    let connect = |_| {
+        let mut client = Client::connect(([127, 0, 0, 1], port).into())?;
+        client.text(&["MSET", "a", "1", "b", "2"]).map(|_| client)
+    };
+    let mut clients = (0..9).map(connect).collect::<Result<Vec<_>>>()?;
+    let killed = project.container(primary()?)?;
+    docker(&["kill", &killed])?;
+    clients.retain_mut(|client| client.text(&["GET", "b"]).is_ok_and(|value| value == "2"));
+    ensure!(
+        (1..9).contains(&clients.len()),
+        "{} clients are left",
+        clients.len()
+    );
+    progress()?;
+    docker(&["start", &killed])?;
+    wait_until_healthy()?;
+
+    // The node that was killed is needed now.
+    project.while_disconnected(primary()?, progress)?;
+    writers.iter().try_for_each(ContainerWriter::verify)
+}
+
 fn exercise_cluster(project: &Project) -> Result<()> {
     wait_for_cluster(project)?;
     let ports = NODES.map(|node| project.ports[node].to_string());
     let [_, set, _] = page::block::<3>(INSTALL, "Docker Compose")?;
     let set = page::substitute(set, "7001", &ports[0])?;
     page::run(&[(set, "OK".to_owned())], &repository(), str::to_owned)?;
+    for node in NODES {
+        let (port, mut reply) = (format!("{node}-standalone"), String::new());
+        poll_slowly("the standalone port serves the key", || {
+            reply = project.ask(&port, "GET greeting");
+            Ok(reply == "hello")
+        })
+        .with_context(|| format!("{node}: {reply}"))?;
+    }
     let view = project.ask("node-1", "CLUSTER NODES");
     ensure!(
         ports

@@ -43,7 +43,8 @@ expect "* /var/lib/holdfast rw*" cat "/proc/$pid/mountinfo"
 expect "* / / ro,*" cat "/proc/$pid/mountinfo"
 systemd-analyze security --threshold=20 holdfast | tail -n 1
 
-echo "== Man page and completions"
+echo "== Notices, man page and completions"
+expect "*/usr/share/doc/holdfast/THIRD-PARTY*" dpkg -L holdfast
 expect "*appendonly*healthcheck*" zcat /usr/share/man/man1/holdfast.1.gz
 expect --appendonly bash -c '. /usr/share/bash-completion/completions/holdfast
     COMP_WORDS=(holdfast --appendo) COMP_CWORD=1; _holdfast holdfast --appendo holdfast; echo "${COMPREPLY[*]}"'

@@ -27,6 +27,7 @@ impl Project {
         for service in services {
             ports.insert((*service).to_owned(), free_port()?);
             ports.insert(format!("{service}-admin"), free_port()?);
+            ports.insert(format!("{service}-standalone"), free_port()?);
         }
         let name = format!("holdfast-test-{}-{profile}", std::process::id());
         let project = Self { name, profile, ports };
@@ -62,6 +63,7 @@ impl Project {
             .env("HOLDFAST_IMAGE", &Images::get()?.server)
             .env("HOLDFAST_BUS_SECRET", "a test secret")
             .env("FAILOVER_TIME_MS", "5000")
+            .env("PRIMARY_WAIT_TIME_MS", "60000")
             .envs(
                 self.ports
                     .iter()
@@ -107,6 +109,17 @@ impl Project {
             self.ports[&format!("{service}-admin")]
         );
         run(Command::new("curl").args(["-fsS", "--noproxy", "*", &url]))
+    }
+
+    /// Returns the services that say that they are primaries. Asks inside the containers.
+    pub fn primaries<'s>(&self, services: &[&'s str]) -> Vec<&'s str> {
+        let is_primary = |service: &&str| {
+            let role = self
+                .container(service)
+                .and_then(|id| docker(&["exec", &id, "redis-cli", "ROLE"]));
+            role.is_ok_and(|role| role.starts_with("master"))
+        };
+        services.iter().copied().filter(is_primary).collect()
     }
 
     /// Runs `action` while the service is stopped.

@@ -14,9 +14,9 @@ done
 touch /stopped
 sleep 3600"#;
 
-/// Prints the values of all acknowledged keys.
+/// Prints the values of all acknowledged keys, and any errors.
 const READ: &str =
-    r#"sed "s/^/GET $NAME:/" /acknowledged | redis-cli $(eval "$TARGET") | grep -v Redirected"#;
+    r#"sed "s/^/GET $NAME:/" /acknowledged | redis-cli $(eval "$TARGET") 2>&1 | grep -v Redirected"#;
 
 /// A container that runs redis-cli in a loop.
 pub struct ContainerWriter(Container);

@@ -167,7 +167,7 @@ fn writes_during_a_save_do_not_empty_a_full_cache() -> Result<()> {
     const KEYS: usize = 2000;
     let options = Options::new().directive("rdb-key-save-delay", "1000000000");
     let (_server, mut client) = with_long_values(options, KEYS)?;
-    let maxmemory = number(&mut client, "memory", "used_memory")?;
+    let maxmemory = holdfast_tests::ask::counted_bytes(&mut client)?;
     client.command(&format!(
         "CONFIG SET maxmemory {maxmemory} maxmemory-policy allkeys-lru"
     ))?;

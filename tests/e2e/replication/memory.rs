@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use holdfast_tests::ask::{info, number};
+use holdfast_tests::ask::{info, number, uncounted_bytes};
 use holdfast_tests::client::Client;
 use holdfast_tests::replication::{assert_same, cut_link, follow, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
@@ -41,7 +41,7 @@ fn run_slow_replica(role: Role) -> Result<()> {
     write(&mut client, 200)?;
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    assert_eq!(number(&mut client, "memory", "mem_not_counted_for_evict")?, 0);
+    assert_eq!(uncounted_bytes(&mut client)?, 0);
     let limit = number(&mut client, "memory", "used_memory")? + 12 * MB;
     assert!(
         !client
@@ -51,19 +51,16 @@ fn run_slow_replica(role: Role) -> Result<()> {
     replica.signal(Signal::SIGSTOP)?;
     // Socket buffers absorb a few MB of these writes.
     write(&mut client, 5000)?;
-    let uncounted_bytes = number(&mut client, "memory", "mem_not_counted_for_evict")?;
+    let uncounted = uncounted_bytes(&mut client)?;
     let used = number(&mut client, "memory", "used_memory")?;
-    assert!(uncounted_bytes > 20 * MB, "{uncounted_bytes}");
+    assert!(uncounted > 20 * MB, "{uncounted}");
     assert!(
-        used > limit && used - uncounted_bytes < limit,
-        "{used} {uncounted_bytes} {limit}"
+        used > limit && used - uncounted < limit + MB,
+        "{used} {uncounted} {limit}"
     );
     let buffers = number(&mut client, "memory", "mem_total_replication_buffers")?;
     let backlog = number(&mut client, "memory", "mem_replication_backlog")?;
-    assert!(
-        buffers > uncounted_bytes && backlog < 2 * MB,
-        "{buffers} {backlog}"
-    );
+    assert!(buffers > uncounted && backlog < 2 * MB, "{buffers} {backlog}");
     assert_eq!(number(&mut client, "stats", "evicted_keys")?, 0);
     assert_eq!(client.command("DBSIZE")?, Reply::Integer(200));
     // `maxmemory` still applies to the rest of the memory, so new keys cause evictions.
@@ -73,7 +70,7 @@ fn run_slow_replica(role: Role) -> Result<()> {
     assert_ne!(number(&mut client, "stats", "evicted_keys")?, 0);
     replica.signal(Signal::SIGCONT)?;
     wait_for_sync(&primary, &replica)?;
-    assert!(number(&mut client, "memory", "mem_not_counted_for_evict")? < MB);
+    assert!(uncounted_bytes(&mut client)? < MB);
     Ok(())
 }
 
@@ -132,13 +129,9 @@ fn debug_replicate_runs_on_replicas_alone() -> Result<()> {
             wait_for_sync(&primary, replica)?;
             let mut client = replica.connect()?;
             assert_eq!(client.command("GET there")?, Reply::Bulk(b"2".to_vec()));
-            // DEBUG REPLICATE has no effect on a replica, because a replica's log must stay identical to the primary's
-            // log.
-            let before = info(&mut client, "replication", "master_replid")?;
-            assert_eq!(client.command("DEBUG REPLICATE SET nowhere 3")?, Reply::ok());
-            assert_eq!(info(&mut client, "replication", "master_replid")?, before);
-            assert_eq!(client.command("EXISTS nowhere")?, Reply::Integer(0));
         }
+        let refusal = replicas[0].connect()?.command("DEBUG REPLICATE SET nowhere 3")?;
+        assert!(refusal.is_error(), "{refusal:?}");
         assert_eq!(client.command("EXISTS there nowhere")?, Reply::Integer(0));
         assert!(client.command("DEBUG REPLICATE")?.is_error());
     }

@@ -52,10 +52,15 @@ fn run_restart(first: Role, second: Role, at: Role) -> Result<()> {
     for server in [&primary, &replica] {
         server.connect()?.command("DEBUG SET-ACTIVE-EXPIRE 0")?;
     }
+    let lasting = client.command("DBSIZE")?.integer();
     let over = now_ms() + 1500;
-    for i in 0..300 {
-        client.command(&format!("SET short{i} v PXAT {over}"))?;
-    }
+    let set = |i| {
+        format!("SET short{i} v PXAT {over}")
+            .split(' ')
+            .map(str::to_owned)
+            .collect()
+    };
+    client.pipeline(&(0..300).map(set).collect::<Vec<Vec<String>>>())?;
     client.command("SELECT 3")?;
     client.command(&format!("SET short v PXAT {over}"))?;
     assert_eq!(client.command("WAIT 1 30000")?, Reply::Integer(1));
@@ -64,7 +69,7 @@ fn run_restart(first: Role, second: Role, at: Role) -> Result<()> {
         client.command(&format!("SELECT {db}"))?;
         Ok(client.command("DBSIZE")?.integer())
     };
-    let before = keys(&replica, 0)?.context("a number")?;
+    assert!(keys(&replica, 0)? > lasting);
     let id = replication(&primary, "master_replid")?;
     end(primary)?;
     wait_until("the time of some keys is over", || Ok(now_ms() > over + 10))?;
@@ -85,11 +90,8 @@ fn run_restart(first: Role, second: Role, at: Role) -> Result<()> {
     );
     assert_eq!(stat(&again, "sync_partial_ok")?, 1);
     // The primary skipped the expired keys while loading. They must be deleted on the replica too.
-    assert_eq!(keys(&replica, 0)?, Some(before - 300), "{}", again.log());
-    assert_eq!(
-        (keys(&again, 0)?, keys(&replica, 3)?),
-        (Some(before - 300), Some(0))
-    );
+    assert_eq!(keys(&replica, 0)?, lasting, "{}", again.log());
+    assert_eq!((keys(&again, 0)?, keys(&replica, 3)?), (lasting, Some(0)));
     let mut client = again.connect()?;
     client.command("SELECT 5")?;
     client.command("SET after 1")?;

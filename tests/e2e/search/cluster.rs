@@ -3,6 +3,7 @@
 
 mod budgets;
 mod definitions;
+mod partial;
 mod shop;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -145,7 +146,16 @@ fn a_half_moved_slot_is_counted_once_and_a_dead_primary_is_an_error() -> Result<
     })
 }
 
-/// Returns a setup with a long failover time, so that leases do not expire on a busy machine.
+#[test]
+#[ignore = "needs redis-cli"]
+fn patterns_with_many_words_give_the_answers_of_one_server() -> Result<()> {
+    let cluster = Cluster::start(Setup {
+        replicas: 0,
+        ..without_failovers()
+    })?;
+    Shop::open(&cluster)?.compare_patterns(&cluster)
+}
+
 #[test]
 #[ignore = "needs redis-cli"]
 fn local_answers_add_up_to_those_of_the_cluster() -> Result<()> {
@@ -171,6 +181,7 @@ fn local_answers_add_up_to_those_of_the_cluster() -> Result<()> {
     Ok(())
 }
 
+/// Returns a setup with a long failover time, so that leases do not expire on a busy machine.
 fn without_failovers() -> Setup {
     Setup::new(Role::Subject).directive("cluster-failover-time", "5000")
 }

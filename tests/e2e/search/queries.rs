@@ -3,6 +3,7 @@
 mod aggregate;
 mod compatibility;
 mod consistency;
+mod definitions;
 mod hybrid;
 mod languages;
 mod limits;

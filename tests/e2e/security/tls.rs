@@ -258,10 +258,11 @@ fn a_key_with_a_password() -> Result<()> {
 fn a_replica_follows_over_tls() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;
-    for (role, at) in [
-        (Role::Oracle, Role::Subject),
-        (Role::Subject, Role::Subject),
-        (Role::Subject, Role::Oracle),
+    for (role, at, is_compressed) in [
+        (Role::Oracle, Role::Subject, false),
+        (Role::Subject, Role::Subject, false),
+        (Role::Subject, Role::Subject, true),
+        (Role::Subject, Role::Oracle, false),
     ] {
         let port = free_port()?;
         let options = with_tls(&authority, port).directive("repl-diskless-sync-delay", "0");
@@ -270,6 +271,14 @@ fn a_replica_follows_over_tls() -> Result<()> {
         p.call(&["SET", "big", &"x".repeat(3 << 20)])?;
         let options = with_tls(&authority, free_port()?).directive("tls-replication", "yes");
         let replica = Server::start(at, &options)?;
+        if is_compressed {
+            for server in [&primary, &replica] {
+                assert_eq!(
+                    server.connect()?.command("CONFIG SET repl-compression zstd")?,
+                    Reply::ok()
+                );
+            }
+        }
         // The TLS port rejects plain connections, and the plain port rejects TLS.
         let mut r = replica.connect()?;
         r.command(&format!("REPLICAOF localhost {}", primary.address().port()))?;

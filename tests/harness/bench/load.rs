@@ -35,6 +35,14 @@ pub struct Shape<'a> {
 /// # Errors
 /// Fails if `redis-benchmark` is missing or fails.
 pub fn run(server: &Server, shape: &Shape<'_>) -> Result<Load> {
+    run_on_port(server.address().port(), shape)
+}
+
+/// Runs the workload to completion on a port of the loopback interface.
+///
+/// # Errors
+/// Fails if `redis-benchmark` is missing or fails.
+pub fn run_on_port(port: u16, shape: &Shape<'_>) -> Result<Load> {
     let program = tool("redis-benchmark", "apt-get install redis-tools")?;
     let mut command = Command::new(program);
     command
@@ -45,7 +53,7 @@ pub fn run(server: &Server, shape: &Shape<'_>) -> Result<Load> {
             "-h",
             "127.0.0.1",
             "-p",
-            &server.address().port().to_string(),
+            &port.to_string(),
         ])
         .args([
             "-c",

@@ -28,6 +28,10 @@ pub struct Setup {
     pub zones: Vec<&'static str>,
     /// A server binary to run instead of the default binary for `role`.
     pub program: Option<PathBuf>,
+    /// If `true`, every node has a standalone port.
+    pub standalone: bool,
+    /// If `true`, every node has a sentinel port.
+    pub sentinel: bool,
 }
 
 impl Setup {
@@ -44,6 +48,18 @@ impl Setup {
             dirs: Vec::new(),
             zones: Vec::new(),
             program: None,
+            standalone: false,
+            sentinel: false,
+        }
+    }
+
+    /// Configures Holdfast nodes with standalone ports, on loopback.
+    pub fn standalone(primaries: usize, replicas: usize) -> Setup {
+        Setup {
+            primaries,
+            replicas,
+            standalone: true,
+            ..Setup::new(Role::Subject)
         }
     }
 

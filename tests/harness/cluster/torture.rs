@@ -8,12 +8,17 @@
 //! machines.rs  manages processes, disks and logs   report.rs     counts the results
 //! settings.rs  derives the settings from the seed  probes.rs     measures the outage of a single fault
 //! admin.rs     runs failovers, migrations and membership changes
+//!
+//! Only with clients on standalone ports:
+//! interruptions.rs  judges errors and closed connections     pipelines.rs  checks the order of pipelines
 //! ```
 
 mod admin;
 mod caller;
+mod interruptions;
 mod machines;
 mod nemesis;
+mod pipelines;
 mod plan;
 mod probes;
 mod report;
@@ -26,13 +31,17 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use nix::sched::{CloneFlags, unshare};
 
+use self::interruptions::RoleWatchers;
+pub use self::interruptions::Verdict;
 use self::machines::Machines;
 use self::nemesis::Nemesis;
 pub use self::plan::ClusterFault;
 use self::plan::FaultPlan;
 use self::probes::Probes;
 pub use self::report::{TortureReport, outage_table};
-pub use self::settings::{FaultSchedule, FixedSettings, PersistenceMode, RunLength, TortureSettings};
+pub use self::settings::{
+    ClusterShape, FaultSchedule, FixedSettings, PersistenceMode, RunLength, TortureSettings,
+};
 use self::workload::TortureClients;
 
 /// Runs the torture test with one random seed, and checks the recorded history for anomalies. The report also says if
@@ -54,11 +63,14 @@ pub fn run(settings: &TortureSettings) -> Result<TortureReport> {
 fn run_here(settings: &TortureSettings) -> Result<TortureReport> {
     let mut plan = FaultPlan::new(settings)?;
     std::fs::create_dir_all(&settings.output)?;
-    for stale in ["anomalies.log", "history.log"] {
+    for stale in ["anomalies.log", "history.log", "interruptions.log"] {
         let _absent = std::fs::remove_file(settings.output.join(stale));
     }
     let mut machines = Machines::start(settings)?;
     let started = Instant::now();
+    let watchers = settings
+        .is_standalone
+        .then(|| RoleWatchers::start(&machines.cluster));
     let clients = TortureClients::start(&machines.cluster, settings, started);
     let probes = (settings.schedule == FaultSchedule::Single).then(|| Probes::start(&machines));
     let mut report = TortureReport::default();
@@ -66,11 +78,17 @@ fn run_here(settings: &TortureSettings) -> Result<TortureReport> {
         .run(&mut plan, probes.as_ref());
     report.duration = started.elapsed();
     drop(probes);
-    let history = injected
+    let records = injected
         .and_then(|()| machines.recover())
         .and_then(|()| clients.finish());
-    match history {
-        Ok(history) => report.check_history(&history, &settings.output)?,
+    match records {
+        Ok(records) => {
+            report.check_history(&records.history, &settings.output)?;
+            if let Some(mut watchers) = watchers {
+                machines.timeline.0.extend(watchers.finish());
+                report.check_standalone(&records, &machines.timeline, started, &settings.output)?;
+            }
+        }
         Err(error) => report.failures.push(format!("{error:#}")),
     }
     report.crashes = machines.crashes;

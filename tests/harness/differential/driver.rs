@@ -103,8 +103,8 @@ impl<'a> Driver<'a> {
     /// Fails if a server does not reply.
     pub fn new(config: &'a Config, servers: &'a Servers) -> Result<Driver<'a>> {
         let mut driver = Driver {
-            subject: Side::new(&servers.subject)?,
-            oracle: Side::new(&servers.oracle)?,
+            subject: servers.subject.connect()?,
+            oracle: Side::new(&servers.oracle, servers.oracle.address())?,
             config,
             judge: Judge::new(config.against),
             unit: Vec::new(),
@@ -145,6 +145,11 @@ impl<'a> Driver<'a> {
             self.tally.usage.add(reason);
             return Ok(Ok(()));
         }
+        self.submit(unit)
+    }
+
+    /// Submits a group of commands like [`Driver::take`], even if an exception says to skip it.
+    pub(super) fn submit(&mut self, unit: &Unit) -> Result<Result<(), Difference>> {
         // The servers get different commands for a scan or a random reply.
         let is_regular =
             matches!(unit, Unit::Commands(all) if !all.iter().any(|(_, args)| has_random_reply(args)));

@@ -1,4 +1,4 @@
-//! Collects keyspace events. A marker is published after each group of commands, to show which group caused an event.
+//! Collects keyspace events. A marker event follows each group of commands, to show which group caused an event.
 
 use anyhow::{Context, Result, ensure};
 
@@ -8,7 +8,7 @@ use super::pool::{Args, cmd};
 use crate::client::Client;
 use crate::words::{join_short, quote_if_needed};
 
-const MARKER_CHANNEL: &str = "__keyevent@marker";
+const MARKER_KEY: &str = "event-marker";
 
 /// The channel and the key of an event.
 type Event = (String, Vec<u8>);
@@ -16,7 +16,7 @@ type Event = (String, Vec<u8>);
 /// Enables every keyspace event class that the reference server supports, and subscribes to the events.
 pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
     let classes = match against {
-        Oracle::Redis8 => "EAmnoc",
+        Oracle::Redis8 | Oracle::Holdfast => "EAmnoc",
         Oracle::Redis7 | Oracle::Valkey9 => "EAmn",
     };
     let reply = client.call(&["CONFIG", "SET", "notify-keyspace-events", classes])?;
@@ -25,15 +25,14 @@ pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
     Ok(())
 }
 
-/// Returns a PUBLISH command to send after a group of commands. When the subscriber receives this message, it has
-/// received all keyspace events of that group.
+/// Returns a command to send after a group of commands. When the subscriber receives its `keymiss` event, it has
+/// received all keyspace events of that group. PUBLISH would not do, because in a cluster its message can overtake them.
 pub(super) fn marker() -> Args {
-    cmd("PUBLISH").arg(MARKER_CHANNEL).arg("").0
+    cmd("GET").arg(MARKER_KEY).0
 }
 
 pub(super) fn is_marker(args: &Args) -> bool {
-    args.get(1)
-        .is_some_and(|channel| channel == MARKER_CHANNEL.as_bytes())
+    args.get(1).is_some_and(|key| key == MARKER_KEY.as_bytes())
 }
 
 /// Returns the events before the next marker.
@@ -45,7 +44,7 @@ pub(super) fn receive(client: &mut Client) -> Result<Vec<Event>> {
             .elements()
             .and_then(|parts| parts.get(2)?.text().zip(parts.get(3)?.bytes()))
             .with_context(|| format!("expected a message, got {reply:?}"))?;
-        if channel == MARKER_CHANNEL {
+        if key == MARKER_KEY.as_bytes() {
             return Ok(events);
         }
         events.push((channel.to_owned(), key.to_vec()));

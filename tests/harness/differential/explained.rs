@@ -1,7 +1,7 @@
 //! The intentional differences between Holdfast and each reference server, also listed in
 //! docs/reference/compatibility.md.
 //!
-//! A run prints how often each entry matched. `manual_every_exception_is_used` fails for an entry that never matches.
+//! A run prints how often each entry matched. Each entry needs a program in `explained/examples.txt` that shows it.
 
 mod common;
 mod redis7;
@@ -47,12 +47,24 @@ struct Case<'a> {
 }
 
 fn entries(against: Oracle) -> impl Iterator<Item = &'static Entry> {
-    let own = match against {
-        Oracle::Redis7 => redis7::ENTRIES,
-        Oracle::Redis8 => redis8::ENTRIES,
-        Oracle::Valkey9 => valkey9::ENTRIES,
+    let lists: &[&[Entry]] = match against {
+        Oracle::Redis7 => &[redis7::ENTRIES, common::BY_CHANCE, common::ENTRIES],
+        Oracle::Redis8 => &[redis8::ENTRIES, common::BY_CHANCE, common::ENTRIES],
+        Oracle::Valkey9 => &[valkey9::ENTRIES, common::BY_CHANCE, common::ENTRIES],
+        Oracle::Holdfast => &[common::BY_CHANCE],
     };
-    own.iter().chain(common::ENTRIES)
+    lists.iter().copied().flatten()
+}
+
+/// Returns the intentional differences from the server `against`.
+pub fn reasons(against: Oracle) -> impl Iterator<Item = Reason> {
+    entries(against).map(|entry| {
+        let (Entry::Replies(reason, _)
+        | Entry::Encodings(reason, ..)
+        | Entry::Events(reason, ..)
+        | Entry::Skip(reason, _)) = entry;
+        *reason
+    })
 }
 
 /// Returns the known reason, if any, why the two servers reply differently to `args`.
@@ -255,18 +267,9 @@ impl Usage {
         self.counts.values().sum()
     }
 
-    /// Returns the intentional differences from the server `against` that never occurred.
-    pub fn unused(&self, against: Oracle) -> Vec<Reason> {
-        let reasons = entries(against).map(|entry| {
-            let (Entry::Replies(reason, _)
-            | Entry::Encodings(reason, ..)
-            | Entry::Events(reason, ..)
-            | Entry::Skip(reason, _)) = entry;
-            *reason
-        });
-        reasons
-            .filter(|reason| !self.counts.contains_key(reason))
-            .collect()
+    /// Returns the intentional differences that have occurred.
+    pub fn reasons(&self) -> Vec<Reason> {
+        self.counts.keys().copied().collect()
     }
 
     /// Lists each intentional difference from the server `against`, with the number of times it occurred.

@@ -11,6 +11,8 @@ pub enum Oracle {
     Redis8,
     /// Valkey 9.1.
     Valkey9,
+    /// A single Holdfast. The server under test is then a cluster of one shard, used through a replica's standalone port.
+    Holdfast,
 }
 
 /// Marks a feature that both Redis 8.8 and Valkey 9.1 support.
@@ -27,6 +29,18 @@ impl Oracle {
             Oracle::Redis7 => Role::Oracle,
             Oracle::Redis8 => Role::Redis8,
             Oracle::Valkey9 => Role::Valkey9,
+            Oracle::Holdfast => Role::Subject,
         }
+    }
+
+    /// Returns `true` if this server supports a feature that `servers` support.
+    pub fn supports(self, servers: &[Oracle]) -> bool {
+        self == Oracle::Holdfast || servers.contains(&self)
+    }
+
+    /// Returns `true` if INFO's counters of commands and errors can be compared. Redis 7.0 counts blocking commands and
+    /// scripts differently. A cluster counts a command on the node that runs or rejects it.
+    pub fn has_equal_counters(self) -> bool {
+        CURRENT.contains(&self)
     }
 }

@@ -122,9 +122,9 @@ impl Pool {
         }
     }
 
-    /// Returns `true` if the reference server of this run is one of `servers`.
+    /// Returns `true` if the reference server of this run supports what `servers` support.
     pub fn knows(&self, servers: &[Oracle]) -> bool {
-        servers.contains(&self.against)
+        self.against.supports(servers)
     }
 
     /// Declares that only `servers` support the command that is being generated. If this run uses a different reference

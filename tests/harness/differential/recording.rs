@@ -28,7 +28,7 @@ const MAX_COMMAND_BYTES: usize = 200;
 /// Fails if that server does not start or the file cannot be written.
 pub fn record(config: &Config) -> Result<PathBuf> {
     let server = Server::start(config.against.role(), &Options::new().directive("hz", "500"))?;
-    let mut side = Side::new(&server)?;
+    let mut side = Side::new(&server, server.address())?;
     let version = output(server.binary().path(), "--version")?;
     let date = output(Path::new("date"), "+%F")?;
     let mut text = format!(
@@ -65,7 +65,7 @@ pub fn replay(against: Oracle) -> Result<()> {
     let text = std::fs::read_to_string(path(against)).context("reading the recording")?;
     ensure!(text.lines().count() >= COMMANDS, "the recording is incomplete");
     let server = Server::start(Role::Subject, &Options::new())?;
-    let mut side = Side::new(&server)?;
+    let mut side = Side::new(&server, server.address())?;
     let mut judge = Judge::new(against);
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.starts_with('#')) {
         let words = split(line)?;

@@ -3,7 +3,7 @@
 //! Most replies must be byte-identical. The others have their own rules.
 
 use super::explained::{self, Reason};
-use super::oracle::Oracle;
+use super::oracle::{Oracle, REDIS8};
 use crate::reply::Reply;
 
 /// Tolerance for comparing times, in seconds. It is large because, on an overloaded machine, one server may run a
@@ -135,12 +135,12 @@ fn strip_times(against: Oracle, reply: &Reply) -> Reply {
     const MIN_TIMESTAMP_MS: i64 = 1_000_000_000_000;
     let left_out: &[&str] = match against {
         Oracle::Redis7 => &["consumers", "entries-read", "lag"],
-        Oracle::Redis8 => &["idle", "inactive"],
+        Oracle::Redis8 | Oracle::Holdfast => &["idle", "inactive"],
         Oracle::Valkey9 => &["idle", "inactive", "entries-read", "lag"],
     };
     let is_left_out = |name: &Reply| {
         name.text().is_some_and(|name| {
-            left_out.contains(&name) || (against != Oracle::Redis8 && REDIS8_FIELDS.contains(&name))
+            left_out.contains(&name) || (!against.supports(REDIS8) && REDIS8_FIELDS.contains(&name))
         })
     };
     match reply {

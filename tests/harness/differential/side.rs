@@ -1,6 +1,7 @@
 //! The connections to one of the two servers being compared.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -27,17 +28,17 @@ pub(super) struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
-    pub(super) fn new(server: &'a Server) -> Result<Side<'a>> {
+    pub(super) fn new(server: &'a Server, address: SocketAddr) -> Result<Side<'a>> {
         let mut clients = (0..CONNECTIONS)
-            .map(|_| server.connect())
+            .map(|_| Client::connect(address))
             .collect::<Result<Vec<_>>>()?;
         let last = clients.last_mut().context("there is a connection")?;
         last.command("HELLO 3")?;
         Ok(Side {
             server,
             clients,
-            subscriber: server.connect()?,
-            control: server.connect()?,
+            subscriber: Client::connect(address)?,
+            control: Client::connect(address)?,
         })
     }
 

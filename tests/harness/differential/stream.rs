@@ -6,7 +6,7 @@
 
 use super::explained::{Reason, for_skipping};
 use super::families::{FAMILIES, Family};
-use super::oracle::{CURRENT, Oracle, VALKEY9};
+use super::oracle::{CURRENT, Oracle, REDIS8, VALKEY9};
 use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
@@ -55,7 +55,7 @@ impl Stream {
             FAMILIES
                 .iter()
                 .map(|(family, _)| *family)
-                .filter(|family| family.servers().contains(&against))
+                .filter(|family| against.supports(family.servers()))
                 .collect()
         };
         let families = if families.is_empty() {
@@ -86,12 +86,13 @@ impl Stream {
     /// - Commands with random replies, because the oracle could not mirror the subject's choice.
     /// - RESET and HELLO, because they end the transaction or change the reply format.
     /// - SORT, because it needs setup commands.
+    /// - Changes of users, if the server under test is a cluster, because it refuses them in a transaction.
     fn transaction(&mut self) -> Unit {
         let connection = self.connection;
         let other = (connection + 1) % CONNECTIONS;
         // Do not generate MULTI or WATCH inside a transaction for Valkey. Valkey would abort the whole transaction,
         // whereas Redis rejects only that command.
-        let may_nest = !self.pool.knows(VALKEY9);
+        let may_nest = !self.pool.knows(VALKEY9) || self.pool.knows(REDIS8);
         let mut commands: Vec<(usize, Args)> = Vec::new();
         let mut push = |connection: usize, args: Args| commands.push((connection, args));
         if self.pool.chance(1, 3) {
@@ -142,7 +143,12 @@ impl Stream {
             };
             let name = args[0].to_ascii_uppercase();
             let apart = name == b"RESET" || name == b"HELLO" || name.starts_with(b"SORT");
-            if !has_random_reply(&args) && !apart {
+            let is_refused = self.pool.knows(&[Oracle::Holdfast])
+                && name == b"ACL"
+                && args.get(1).is_some_and(|word| {
+                    word.eq_ignore_ascii_case(b"SETUSER") || word.eq_ignore_ascii_case(b"DELUSER")
+                });
+            if !has_random_reply(&args) && !apart && !is_refused {
                 return args;
             }
         }

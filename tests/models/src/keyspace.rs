@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::locks::Remainder;
+use crate::stand_ins::contention::ParkedThreads;
 use crate::{Mutex, Notifier};
 
 /// Two shards. A key's first byte selects its shard.
@@ -11,6 +12,7 @@ use crate::{Mutex, Notifier};
 pub struct Keyspace {
     pub(super) shards: [(Mutex<Shard>,); 2],
     pub(super) remainders: [Remainder; 2],
+    pub(super) parked: [ParkedThreads; 2],
     pub(super) contended: (AtomicU64,),
     pub(super) stalled_threads: AtomicU64,
     pub(super) extender: (Mutex<()>,),

@@ -13,6 +13,9 @@ pub mod client {
     pub mod flag {
         pub const NO_REPLICATION_ACKS: u32 = 1;
         pub const KILLED: u32 = 2;
+        pub const STANDALONE: u32 = 4;
+        pub const GUEST: u32 = 8;
+        pub const MAILBOX_INVALID: u32 = 16;
     }
 
     #[derive(Debug, Default)]
@@ -27,8 +30,15 @@ pub mod client {
             self.flags.load(Ordering::Relaxed) & bit != 0
         }
 
+        pub fn set_flag(&self, bit: u32, is_set: bool) {
+            match is_set {
+                true => self.flags.fetch_or(bit, Ordering::Relaxed),
+                false => self.flags.fetch_and(!bit, Ordering::Relaxed),
+            };
+        }
+
         pub fn kill(&self) {
-            self.flags.fetch_or(flag::KILLED, Ordering::Relaxed);
+            self.set_flag(flag::KILLED, true);
             self.waker.wake();
         }
     }
@@ -41,7 +51,22 @@ pub mod contention {
 
     use crate::{Mutex, MutexGuard};
 
-    pub fn lock_for<T>(lock: &Mutex<T>, timeout: Duration) -> Option<MutexGuard<'_, T>> {
+    #[derive(Debug, Default)]
+    pub struct ParkedThreads(());
+
+    impl ParkedThreads {
+        pub fn during<R>(&self, wait: impl FnOnce() -> R) -> R {
+            wait()
+        }
+
+        pub fn let_pass<T>(&self, _lock: &Mutex<T>) {}
+    }
+
+    pub fn lock_for<'l, T>(
+        lock: &'l Mutex<T>,
+        _: &ParkedThreads,
+        timeout: Duration,
+    ) -> Option<MutexGuard<'l, T>> {
         lock.try_lock_for(timeout)
     }
 

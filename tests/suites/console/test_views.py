@@ -187,6 +187,48 @@ def test_cluster(console, start):
     console.run("GET foo", redirection)
 
 
+def test_the_whole_cluster_from_a_replica(console, start):
+    ports = range(6401, 6404)
+    nodes = [start("--cluster-enabled", "yes", "--cluster-failover-time", "8000", "--standalone-port", str(port))
+             for port in ports]
+    first, second, replica = nodes
+    first("CLUSTER", "ADDSLOTSRANGE", 0, 8000)
+    second("CLUSTER", "ADDSLOTSRANGE", 8001, 16383)
+    for node in second, replica:
+        node("CLUSTER", "MEET", "127.0.0.1", first.port)
+    console.open(replica, "topology")
+    console.shows("Healthy")
+    console.shows(second.address)
+    replica("CLUSTER", "REPLICATE", first("CLUSTER", "MYID"))
+    console.shows("Replica in cluster", ".node")
+
+    # The key "bar" belongs to the first shard, and "foo" to the second.
+    console.open(replica, "terminal")
+    console.run("SELECT 7", "OK")
+    console.run("SET foo far\nSET bar near\nDBSIZE", "(integer) 2")
+    console.run("CLUSTER INFO", "Choose “This node”")
+    console.page.get_by_label("Run on").select_option("node")
+    console.run("CLUSTER INFO", "cluster_known_nodes:3")
+    console.run("GET foo", f"served by {second.address}")
+    console.check_layout()
+
+    console.open(replica, "keys")
+    console.shows("2 keys in the cluster")
+    expect(console.page.get_by_label("Database").locator("option")).to_have_count(16)
+    console.page.locator(".key-list").get_by_text("foo").click()
+    console.shows("far", ".value")
+    console.button("Delete").click()
+    console.answer("Delete")
+    console.shows("1 key in the cluster")
+    second("SELECT", 7)
+    assert second("DBSIZE") == 0
+
+    console.open(replica, "overview")
+    console.shows(re.compile(r"Forwarded requests\s+[1-9]"))
+    console.shows(re.compile(r"Failed\s+0"))
+    console.check_layout()
+
+
 def test_a_running_save_shows_its_progress(console, server):
     server.client.mset({f"key:{n}": n for n in range(30_000)})
     server("CONFIG", "SET", "rdb-key-save-delay", 5000)

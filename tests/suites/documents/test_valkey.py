@@ -50,6 +50,14 @@ def test_glide_aggregates(client):
     assert rows == [{b"genre": b"a", b"n": b"1"}, {b"genre": b"b", b"n": b"2"}]
 
 
+def test_glide_profiles(client):
+    options = glide.FtProfileOptions.from_query_options("space", glide.FtSearchOptions(nocontent=True))
+    result, times = ft.profile(client, "books", options)
+    assert result == [1, {b"b:1": {}}] and all(time >= 0 for time in times.values()) and times
+    options = glide.FtProfileOptions.from_query_options("space", glide.FtAggregateOptions(loadFields=["@genre"]))
+    assert ft.profile(client, "books", options)[0] == [{b"genre": b"b"}]
+
+
 def test_glide_inspects(client):
     info = ft.info(client, "books")
     assert (info[b"num_docs"], info[b"backfill_in_progress"], info[b"backfill_complete_percent"]) == (3, b"0", b"1.000000")

@@ -10,8 +10,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::auth::{Admitted, HandshakeError, Security};
+use super::auth::{Admitted, HandshakeError, Purpose, Security};
 use super::handle::DriverShared;
+use super::links::BusLinks;
 use super::peers::Peers;
 use super::preauth::PreauthPool;
 
@@ -20,10 +21,11 @@ const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 /// Delay before retrying a failed accept.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Accepts connections, performs their handshakes concurrently, and yields the connections of admitted peers.
+/// Accepts connections, performs their handshakes concurrently, and yields the gRPC connections of admitted peers.
 pub(super) fn admitted(
     listener: TcpListener,
     security: Security,
+    links: BusLinks,
     shared: Arc<DriverShared>,
 ) -> ReceiverStream<std::io::Result<Admitted>> {
     let (inside, accepted) = mpsc::channel(16);
@@ -42,6 +44,7 @@ pub(super) fn admitted(
             let ip = from.ip().to_canonical();
             let stay = room.enter(ip);
             let (inside, security, shared) = (inside.clone(), security.clone(), Arc::clone(&shared));
+            let links = links.clone();
             tokio::spawn(async move {
                 let admitted = tokio::select! {
                     admitted = handshake(stream, ip, &security, &shared) => admitted,
@@ -49,6 +52,7 @@ pub(super) fn admitted(
                 };
                 drop(stay);
                 match admitted {
+                    Some(stream) if stream.purpose == Purpose::Link => links.accept(stream),
                     Some(stream) => drop(inside.send(Ok(stream)).await),
                     None => Peers::count(&shared.peers.refused),
                 }
@@ -81,7 +85,7 @@ async fn handshake(
     match security.accept(stream, ip).await {
         Ok(stream) => return Some(stream),
         Err(HandshakeError::Tls(why)) if is_due("handshake") => {
-            tracing::warn!("Cluster bus: TLS handshake with {ip} failed: {why}");
+            tracing::warn!("Cluster bus: the handshake with {ip} failed: {why}");
         }
         Err(HandshakeError::Refused(why)) if is_due("proof") => {
             tracing::warn!("Cluster bus: {ip} was refused because it {why}");

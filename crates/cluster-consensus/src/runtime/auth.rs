@@ -2,7 +2,7 @@
 //! key in common, before either one sends a message ([ADR 0053](../../../../docs/internals/adr/0053-bus-access.md)).
 //!
 //! ```text
-//! connecting node:  count, then a proof for each of its keys
+//! connecting node:  count and purpose, then a proof for each of its keys
 //! accepting node:   PROVEN and its own proof for one of these keys, or OPEN, or REFUSED
 //! ```
 //!
@@ -13,6 +13,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -89,6 +90,13 @@ const REFUSED: u8 = 0;
 const PROVEN: u8 = 1;
 const OPEN: u8 = 2;
 
+/// What a connection carries after the handshake. It is sent in the highest bit of the number of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Grpc = 0,
+    Link = 0x80,
+}
+
 const CONNECTING_ROLE: &[u8] = b"connecting";
 const ACCEPTING_ROLE: &[u8] = b"accepting";
 
@@ -109,9 +117,19 @@ impl Security {
         let _already_set = self.access.set(Box::new(access));
     }
 
-    /// Performs the handshake of an outbound connection.
+    /// Performs the handshake of an outbound connection for gRPC.
     pub(super) async fn connect(
         &self,
+        name: ServerName<'static>,
+        stream: TcpStream,
+    ) -> Result<Admitted, HandshakeError> {
+        self.connect_for(Purpose::Grpc, name, stream).await
+    }
+
+    /// Performs the handshake of an outbound connection.
+    pub(super) async fn connect_for(
+        &self,
+        purpose: Purpose,
         name: ServerName<'static>,
         stream: TcpStream,
     ) -> Result<Admitted, HandshakeError> {
@@ -123,7 +141,7 @@ impl Security {
         let session = session_secret(stream.get_ref().1).map_err(failed)?;
         let mut keys = access.keys();
         keys.truncate(MAX_KEYS);
-        let mut offer = vec![keys.len() as u8];
+        let mut offer = vec![keys.len() as u8 | purpose as u8];
         offer.extend(keys.iter().flat_map(|key| prove(key, CONNECTING_ROLE, &session)));
         send(&mut stream, &offer).await.map_err(failed)?;
         let is_proven = match stream.read_u8().await.map_err(failed)? {
@@ -139,7 +157,7 @@ impl Security {
         if !is_proven {
             access.admit_without_key(ip).map_err(HandshakeError::Refused)?;
         }
-        Ok(self.admitted(stream.into(), ip, is_proven))
+        Ok(self.admitted(stream.into(), purpose, ip, is_proven))
     }
 
     /// Performs the handshake of an inbound connection. A peer without a key receives nothing that depends on a key.
@@ -149,7 +167,13 @@ impl Security {
         let acceptor = TlsAcceptor::from(self.tls.configs().map_err(failed)?.0);
         let mut stream = acceptor.accept(stream).await.map_err(failed)?;
         let session = session_secret(stream.get_ref().1).map_err(failed)?;
-        let count = stream.read_u8().await.map_err(failed)?;
+        let first = stream.read_u8().await.map_err(failed)?;
+        let purpose = if first & Purpose::Link as u8 == 0 {
+            Purpose::Grpc
+        } else {
+            Purpose::Link
+        };
+        let count = first & !(Purpose::Link as u8);
         let mut proofs = vec![Proof::default(); usize::from(count).min(MAX_KEYS)];
         let received = stream.read_exact(proofs.as_flattened_mut()).await;
         received.map_err(failed)?;
@@ -162,17 +186,27 @@ impl Security {
         let sent = send(&mut stream, answer.as_deref().unwrap_or(&[REFUSED])).await;
         answer.map_err(HandshakeError::Refused)?;
         sent.map_err(failed)?;
-        Ok(self.admitted(stream.into(), ip, common.is_some()))
+        Ok(self.admitted(stream.into(), purpose, ip, common.is_some()))
     }
 
-    fn admitted(&self, stream: TlsStream<TcpStream>, ip: IpAddr, is_proven: bool) -> Admitted {
+    fn admitted(
+        &self,
+        stream: TlsStream<TcpStream>,
+        purpose: Purpose,
+        ip: IpAddr,
+        is_proven: bool,
+    ) -> Admitted {
         let keyless = (!is_proven).then(|| Keyless {
             security: self.clone(),
             ip,
             checked_at: Instant::now(),
             was_refused: false,
         });
-        Admitted { stream, keyless }
+        Admitted {
+            stream,
+            purpose,
+            keyless,
+        }
     }
 
     fn handshake_error(&self, error: &io::Error) -> HandshakeError {
@@ -213,9 +247,28 @@ fn verify(key: &[u8], role: &[u8], session: &SessionSecret, proofs: &[Proof]) ->
 }
 
 /// A connection that has completed the handshake.
-pub(super) struct Admitted {
+pub struct Admitted {
     stream: TlsStream<TcpStream>,
+    pub(super) purpose: Purpose,
     keyless: Option<Keyless>,
+}
+
+impl std::fmt::Debug for Admitted {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Admitted").finish_non_exhaustive()
+    }
+}
+
+impl Admitted {
+    /// Makes the caller's runtime wait for the socket, instead of the runtime that has accepted it.
+    ///
+    /// # Errors
+    /// Returns the operating system's error.
+    pub fn move_to_this_runtime(&mut self) -> io::Result<()> {
+        let socket = self.stream.get_mut().0;
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
+    }
 }
 
 /// The state of a connection that was admitted without a key. Such a connection ends when the bus stops being open.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_cluster_state::{BusAddress, NodeId};
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status, Streaming};
@@ -23,6 +24,7 @@ use super::driver::DriverCommand;
 use super::handle::DriverShared;
 use super::notices::{chain, chain_of_status};
 use super::peers::{Peers, unix_ms};
+use super::send_queue::{Queued, SendQueue};
 use crate::engine::Outgoing;
 use crate::proto::bus_client::BusClient;
 use crate::proto::bus_server::{Bus, BusServer};
@@ -31,8 +33,6 @@ use crate::proto::{CallChunk, Envelope, Publish, SendEnd};
 
 /// Maximum message size, in bytes. It is large because a snapshot is sent as one message.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
-/// Maximum number of queued messages per peer.
-pub(super) const MAX_QUEUED_MESSAGES: usize = 1024;
 /// Maximum number of open HTTP/2 streams per connection. Each request in progress uses one stream.
 const MAX_STREAMS: u32 = 128;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,6 +52,7 @@ pub(super) struct Parts {
     /// Queue for pub/sub messages received from other nodes.
     pub published: mpsc::Sender<Publish>,
     pub calls: Arc<Answering>,
+    pub links: super::BusLinks,
 }
 
 /// The sending side: a queue and a task for each address.
@@ -60,7 +61,7 @@ pub(super) struct BusSender {
     shared: Arc<DriverShared>,
     /// The registry that tracks this sender's connections.
     peers: Arc<Peers>,
-    queues: BTreeMap<BusAddress, mpsc::Sender<Envelope>>,
+    queues: BTreeMap<BusAddress, SendQueue>,
 }
 
 impl BusSender {
@@ -73,15 +74,15 @@ impl BusSender {
         }
     }
 
-    /// Returns the send queue for an address. It holds at most [`MAX_QUEUED_MESSAGES`] messages.
-    pub(super) fn queue(&mut self, to: &BusAddress) -> mpsc::Sender<Envelope> {
-        if self.queues.get(to).is_none_or(mpsc::Sender::is_closed) {
+    /// Returns the send queue for an address.
+    pub(super) fn queue(&mut self, to: &BusAddress) -> SendQueue {
+        if self.queues.get(to).is_none_or(SendQueue::is_closed) {
             self.queues.retain(|_, queue| !queue.is_closed());
         }
         if let Some(queue) = self.queues.get(to) {
             return queue.clone();
         }
-        let (queue, messages) = mpsc::channel(MAX_QUEUED_MESSAGES);
+        let (queue, messages) = SendQueue::new(&self.shared.peers.queued_bytes);
         let peer = PeerSender {
             address: to.clone(),
             security: self.security.clone(),
@@ -99,14 +100,13 @@ impl BusSender {
             return;
         }
         let queue = self.queue(&to);
-        let waiting = MAX_QUEUED_MESSAGES - queue.capacity();
-        match queue.try_send(envelope) {
-            Ok(()) => Peers::count(&self.shared.peers.sent),
-            Err(_) => Peers::count(&self.shared.peers.dropped),
+        match queue.push(envelope) {
+            true => Peers::count(&self.shared.peers.sent),
+            false => Peers::count(&self.shared.peers.dropped),
         }
         if let Some(node) = node {
             self.shared.peers.note(node, |seen| {
-                seen.queued = waiting;
+                seen.queued_bytes = queue.bytes;
                 if seen.address.as_ref() != Some(&to) {
                     seen.address = Some(to);
                 }
@@ -124,7 +124,7 @@ struct PeerSender {
 }
 
 impl PeerSender {
-    async fn run(self, mut messages: mpsc::Receiver<Envelope>) {
+    async fn run(self, mut messages: mpsc::Receiver<Queued>) {
         let mut back_off = BACK_OFF;
         loop {
             let Ok(Some(first)) = tokio::time::timeout(IDLE_TIMEOUT, messages.recv()).await else {
@@ -180,11 +180,11 @@ impl PeerSender {
     async fn stream(
         &self,
         mut client: BusClient<Channel>,
-        first: Envelope,
-        messages: &mut mpsc::Receiver<Envelope>,
+        first: Queued,
+        messages: &mut mpsc::Receiver<Queued>,
     ) -> bool {
         let (into, stream) = mpsc::channel(16);
-        let call = client.send(ReceiverStream::new(stream));
+        let call = client.send(ReceiverStream::new(stream).map(Queued::take));
         tokio::pin!(call);
         let mut next = Some(first);
         loop {
@@ -344,7 +344,12 @@ pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(INBOUND_TIMEOUT));
-        let admitted = accept::admitted(listener, parts.security.clone(), Arc::clone(&shared));
+        let admitted = accept::admitted(
+            listener,
+            parts.security.clone(),
+            parts.links.clone(),
+            Arc::clone(&shared),
+        );
         tokio::spawn(async move {
             if let Err(error) = server.serve_with_incoming(service, admitted).await {
                 tracing::error!("the cluster bus: {error}");

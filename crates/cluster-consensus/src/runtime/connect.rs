@@ -94,7 +94,12 @@ impl Service<Uri> for Connector {
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
             let stream = tcp.await.map_err(io::Error::other)?.into_inner();
             let handshake = security.connect(name, stream);
-            let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timeout");
+            let late = |_| {
+                io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "it accepted the connection, but did not answer in time",
+                )
+            };
             let stream = tokio::time::timeout(timeout, handshake)
                 .await
                 .map_err(late)?

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::calls::BusCalls;
 use super::driver::DriverCommand;
+use super::links::BusLinks;
 use super::peers::Peers;
 use super::publish::Publisher;
 use crate::engine::{ConsensusLimits, ConsensusStatus, DataPlaneReport, ProposeError};
@@ -60,8 +61,8 @@ pub struct Peer {
     pub outbound_ms: Option<u64>,
     /// Time at which the inbound connection was first used, in Unix milliseconds.
     pub inbound_ms: Option<u64>,
-    /// Number of messages queued for the peer.
-    pub queued: usize,
+    /// Size of the messages queued for the peer.
+    pub queued_bytes: usize,
 }
 
 /// The server's handle to the control plane.
@@ -70,6 +71,7 @@ pub struct ClusterHandle {
     shared: Arc<DriverShared>,
     publisher: Publisher,
     calls: BusCalls,
+    links: BusLinks,
     /// Stop signal. Dropping it stops the driver, which in turn stops the log thread.
     stop: Mutex<Option<oneshot::Sender<()>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -89,6 +91,7 @@ impl ClusterHandle {
         shared: Arc<DriverShared>,
         publisher: Publisher,
         calls: BusCalls,
+        links: BusLinks,
         stop: oneshot::Sender<()>,
         threads: Vec<JoinHandle<()>>,
     ) -> Self {
@@ -97,6 +100,7 @@ impl ClusterHandle {
             shared,
             publisher,
             calls,
+            links,
             stop: Mutex::new(Some(stop)),
             threads: Mutex::new(threads),
         }
@@ -216,6 +220,11 @@ impl ClusterHandle {
         &self.calls
     }
 
+    /// Returns the handle for links to and from other nodes.
+    pub fn links(&self) -> &BusLinks {
+        &self.links
+    }
+
     /// Returns `true` if publishers should be throttled because other nodes have not yet accepted earlier messages.
     pub fn is_congested(&self) -> bool {
         self.publisher.is_congested()
@@ -282,7 +291,7 @@ impl ClusterHandle {
             offset: offset.unwrap_or(0),
             outbound_ms: seen.address.and_then(|at| self.shared.peers.open_since(&at)),
             inbound_ms: seen.inbound,
-            queued: seen.queued,
+            queued_bytes: seen.queued_bytes.load(Ordering::Relaxed),
         }
     }
 
@@ -296,6 +305,11 @@ impl ClusterHandle {
     pub fn traffic(&self) -> [u64; 4] {
         let peers = &self.shared.peers;
         [&peers.sent, &peers.received, &peers.dropped, &peers.refused].map(|c| c.load(Ordering::Relaxed))
+    }
+
+    /// Returns the size of the messages that wait to be sent. A message for several peers counts once for each.
+    pub fn queued_bytes(&self) -> usize {
+        self.shared.peers.queued_bytes.load(Ordering::Relaxed) + self.publisher.waiting_bytes()
     }
 
     /// Stops the control plane, and waits until the log is written and its file is closed.

@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_cluster_state::{BusAddress, NodeId};
 use parking_lot::Mutex;
 
+use super::send_queue::QueuedBytes;
+
 /// Connection state for one peer.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PeerActivity {
     /// Time of the peer's last message, in Unix milliseconds.
     pub last_contact_ms: u64,
@@ -17,8 +19,8 @@ pub(super) struct PeerActivity {
     pub address: Option<BusAddress>,
     /// Start time of the peer's inbound stream, in Unix milliseconds.
     pub inbound: Option<u64>,
-    /// Length of the send queue, sampled each time a message is queued.
-    pub queued: usize,
+    /// Size of the send queue.
+    pub queued_bytes: QueuedBytes,
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ pub(super) struct Peers {
     pub open: Mutex<BTreeMap<BusAddress, u64>>,
     /// The last connection failure for each address: its time in Unix milliseconds, and its cause.
     pub last_errors: Mutex<BTreeMap<BusAddress, (u64, String)>>,
+    /// Size of all send queues, including those for Pub/Sub.
+    pub queued_bytes: QueuedBytes,
     pub sent: AtomicU64,
     pub received: AtomicU64,
     /// Number of messages dropped because a peer did not accept them.

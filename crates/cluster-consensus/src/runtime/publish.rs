@@ -20,9 +20,10 @@ use holdfast_cluster_state::{BusAddress, NodeId};
 use tokio::sync::mpsc;
 
 use super::auth::Security;
-use super::bus::{BusSender, MAX_MESSAGE_BYTES, MAX_QUEUED_MESSAGES};
+use super::bus::{BusSender, MAX_MESSAGE_BYTES};
 use super::handle::DriverShared;
 use super::peers::Peers;
+use super::send_queue::{MAX_QUEUED_MESSAGES, SendQueue};
 use crate::proto::envelope::Payload;
 use crate::proto::{Envelope, Publish};
 
@@ -81,6 +82,11 @@ impl Publisher {
             self.publishers.notify();
             Peers::count(&self.shared.peers.dropped);
         }
+    }
+
+    /// Returns the size of the messages that are not in the peers' queues yet.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_congested(&self) -> bool {
@@ -173,7 +179,7 @@ impl PublishDelivery {
                 ..Envelope::default()
             };
             let has_room = self.has_room(&queue, node.id, &to, message.message.len()).await;
-            let taken = has_room && queue.try_send(envelope).is_ok();
+            let taken = has_room && queue.push(envelope);
             let counter = if taken {
                 &self.shared.peers.sent
             } else {
@@ -185,15 +191,9 @@ impl PublishDelivery {
 
     /// Waits until a node's queue has space for a message of `len` bytes. Returns `false` if no space becomes available
     /// in time.
-    async fn has_room(
-        &mut self,
-        queue: &mpsc::Sender<Envelope>,
-        node: NodeId,
-        to: &BusAddress,
-        len: usize,
-    ) -> bool {
+    async fn has_room(&mut self, queue: &SendQueue, node: NodeId, to: &BusAddress, len: usize) -> bool {
         let is_full = || {
-            let waiting = MAX_QUEUED_MESSAGES - queue.capacity();
+            let waiting = queue.waiting();
             waiting == MAX_QUEUED_MESSAGES || waiting * len > MAX_PEER_BYTES
         };
         let begin = Instant::now();

@@ -27,6 +27,14 @@ pub struct Endpoint {
     pub client_port: u16,
     /// The TLS port that is announced to clients. If it is 0, `tls_port` is announced.
     pub client_tls_port: u16,
+    /// The announced `standalone-port`, or 0 if there is none.
+    pub standalone_port: u16,
+    /// The announced `standalone-tls-port`, or 0 if there is none.
+    pub standalone_tls_port: u16,
+    /// The announced `sentinel-port`, or 0 if there is none.
+    pub sentinel_port: u16,
+    /// The announced `sentinel-tls-port`, or 0 if there is none.
+    pub sentinel_tls_port: u16,
     /// Where the node runs, and which duties it accepts.
     pub placement: Placement,
 }

@@ -3,13 +3,13 @@
 //!
 //! Must not know: how ownership is decided.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
 use super::{ClusterState, Node, NodeGroup};
-use crate::ids::NodeId;
+use crate::ids::{NodeGroupId, NodeId};
 use crate::slots::{SLOTS, SlotSet};
 
 /// The routing decision for a slot.
@@ -47,6 +47,14 @@ pub struct View {
     pub holds: bool,
     my_number: u16,
     primary: bool,
+    slot_owners: OnceLock<SlotOwners>,
+}
+
+/// Facts about the whole slot table. They are computed on first use, because most views never need them.
+#[derive(Clone, Debug)]
+struct SlotOwners {
+    groups: Vec<NodeGroupId>,
+    is_one_group: bool,
 }
 
 impl View {
@@ -63,6 +71,7 @@ impl View {
             holds,
             my_number,
             primary,
+            slot_owners: OnceLock::new(),
         }
     }
 
@@ -75,6 +84,37 @@ impl View {
     /// Returns this node's group, or `None` if this node is not in the cluster state yet.
     pub fn my_node_group(&self) -> Option<&NodeGroup> {
         self.state.node_group_of(self.me)
+    }
+
+    /// Returns the node groups that own slots, or to which keys are migrating one by one.
+    pub fn groups_with_keys(&self) -> &[NodeGroupId] {
+        &self.slot_owners().groups
+    }
+
+    /// Returns `true` if one node group owns all slots, and none is migrating.
+    #[inline]
+    pub fn has_one_owner(&self) -> bool {
+        self.slot_owners().is_one_group
+    }
+
+    #[inline]
+    fn slot_owners(&self) -> &SlotOwners {
+        self.slot_owners.get_or_init(|| {
+            let state = &self.state;
+            let mut first_slots = state.first_slots();
+            for (slot, marks) in &state.open_slots {
+                if let Some(target) = marks.migrating_to {
+                    first_slots.entry(target).or_insert(*slot);
+                }
+            }
+            let mut groups: Vec<_> = first_slots.keys().copied().collect();
+            groups.sort_by_key(|group| first_slots[group]);
+            let is_covered = state.assigned() == usize::from(SLOTS);
+            SlotOwners {
+                is_one_group: groups.len() == 1 && is_covered && state.migrations.is_empty(),
+                groups,
+            }
+        })
     }
 
     /// Returns the slots of all running migrations to this node's group.

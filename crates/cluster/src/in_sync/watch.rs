@@ -52,6 +52,10 @@ struct Inner {
     removing_since_ms: Option<u64>,
     /// True once that wait has lasted for [`BLOCKED_AFTER_MS`].
     is_blocked: bool,
+    /// The time since which this node has lacked its lease or the required replicas, from `monotonic_ms`.
+    outage_since_ms: Option<u64>,
+    /// True once that has lasted for `cluster-node-timeout`.
+    is_long_outage: bool,
     /// True if `replication-acks` is `in-sync`.
     holds_replies: bool,
     /// The value of `min-in-sync-replicas`.
@@ -158,7 +162,7 @@ pub fn end(cluster: &Cluster) {
         .engine
         .acks
         .set_in_sync(&cluster.engine, InSync::default());
-    cluster.engine.set_too_few_in_sync(false);
+    cluster.engine.set_too_few_in_sync(false, false);
 }
 
 /// Handles an acknowledgement from a replica.
@@ -220,9 +224,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         .rule
         .note_answered(cluster.engine.log.end_offset_with_barrier());
     inner.note_removals(cluster, &due.remove);
-    if inner.on_time().count() < inner.least {
-        cluster.engine.gate.disconnect_waiting();
-    }
+    inner.disconnect_waiting(cluster);
     // Propose no changes during shutdown. The replicas disconnect then, but they must stay in the in-sync set so that
     // one of them can take over. A manual failover adds its replica, which must not be removed again.
     if inner.is_proposing || cluster.engine.shutdown.is_cancelled() || cluster.routing.is_sealed() {
@@ -379,6 +381,24 @@ impl Inner {
         self.is_blocked = is_blocked;
     }
 
+    /// Disconnects the clients whose replies wait for too few replicas, or have waited through a long outage.
+    fn disconnect_waiting(&mut self, cluster: &Cluster) {
+        let now_ms = holdfast_cluster_state::monotonic_ms();
+        let is_outage = self.lacks_members() || !cluster.plane().is_lease_valid();
+        self.outage_since_ms = is_outage.then(|| self.outage_since_ms.unwrap_or(now_ms));
+        self.is_long_outage = self.outage_since_ms.is_some_and(|since_ms| {
+            Duration::from_millis(now_ms - since_ms) >= cluster.engine.config.cluster_node_timeout()
+        });
+        if self.on_time().count() < self.least || self.is_long_outage {
+            cluster.engine.gate.disconnect_waiting(self.is_long_outage);
+        }
+    }
+
+    /// Returns `true` if fewer members keep up than `min-in-sync-replicas` requires.
+    fn lacks_members(&self) -> bool {
+        self.on_time().filter(|awaited| awaited.is_member).count() < self.least
+    }
+
     /// Returns the awaited replicas, except for the overdue members.
     fn on_time(&self) -> impl Iterator<Item = &Awaited> {
         let overdue = self.rule.overdue();
@@ -401,8 +421,10 @@ impl Inner {
             received: least_of(|awaited| awaited.received).unwrap_or(0),
             synced: least_of(|awaited| awaited.synced).unwrap_or(0),
         };
-        let has_too_few = self.on_time().filter(|awaited| awaited.is_member).count() < self.least;
-        cluster.engine.set_too_few_in_sync(has_too_few);
+        let has_too_few = self.lacks_members();
+        cluster
+            .engine
+            .set_too_few_in_sync(has_too_few, self.is_long_outage);
         let gate = &cluster.engine.gate;
         if !self.holds_replies || (self.awaited.is_empty() && !has_too_few) {
             if std::mem::take(&mut self.is_on) {

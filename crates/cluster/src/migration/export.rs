@@ -105,7 +105,7 @@ type Due = BTreeMap<MigrationId, (Instant, u32)>;
 
 fn run(cluster: &Arc<Cluster>) {
     let mut due = Due::new();
-    let mut views = Subscription::new(&cluster.view_changed);
+    let mut views = Subscription::new(&*cluster.view_changed);
     while !cluster.engine.shutdown.is_cancelled() {
         let view = cluster.view();
         due.retain(|id, _| view.state.migrations.contains_key(id));
@@ -285,6 +285,7 @@ impl<'a> ExportAttempt<'a> {
         self.migrations().set_position(Some(place));
         cron::begin_pacing(&cluster.replication);
         let mut sink = OfSlots::new(&self.migration.slots);
+        walker.skip_sweep();
         loop {
             let progress = walker.step(&mut sink)?;
             if sink.commands.pending() >= SNAPSHOT_CHUNK_BYTES || progress == WalkProgress::Done {

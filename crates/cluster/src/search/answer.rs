@@ -10,7 +10,8 @@ use holdfast_base_notify::Subscription;
 use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::state::View;
 use holdfast_engine::wait::WaitReason;
-use holdfast_search::{NodeRefusal, NodeScope};
+use holdfast_search::{ExcludedSlots, NodeRefusal, NodeScope};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::messages::{self, NodeRequest, NodeResponse};
@@ -52,6 +53,14 @@ impl SearchNode {
             } => {
                 self.installed.reach(definitions).await;
                 self.run_query(body, holds_moves, deadline).await
+            }
+            NodeRequest::Inspect { definitions } => {
+                self.installed.reach(definitions).await;
+                let thread = Arc::clone(&self.query_threads).acquire_owned().await;
+                let result = self
+                    .run_task(thread.ok(), body, ExcludedSlots::from_iter([]), deadline)
+                    .await;
+                result.map(|result| (NodeResponse::Done, result))
             }
             NodeRequest::HoldMoves(id) => {
                 self.moves.hold(id, deadline).await;
@@ -105,20 +114,31 @@ impl SearchNode {
                 coverage,
             )
         });
+        let result = self.run_task(thread.ok(), query, excluded, deadline).await?;
+        coverage.since_last_move = self.moves.since_last_move();
+        self.check_serving(&view)?;
+        self.wait_for_replication(era).await?;
+        Ok((NodeResponse::Answered(coverage), result))
+    }
+
+    /// Runs a task on a query thread, and releases that thread's permit afterwards. Dropping the future stops the task.
+    async fn run_task(
+        &self,
+        thread: Option<OwnedSemaphorePermit>,
+        task: Bytes,
+        excluded: ExcludedSlots,
+        deadline: Instant,
+    ) -> Result<Bytes, NodeRefusal> {
         let search = Arc::clone(&self.search);
         let cancelled = CancellationToken::new();
         let _cancel_on_drop = cancelled.clone().drop_guard();
         let run = holdfast_base_threads::blocking(move || {
             let _thread = thread;
-            search.answer(&query, &NodeScope::new(excluded, deadline, cancelled))
+            search.answer(&task, &NodeScope::new(excluded, deadline, cancelled))
         });
         let panicked =
             |_| NodeRefusal::Failed("ERR internal error in a query; see the server log".to_owned());
-        let result = run.await.map_err(panicked)??;
-        coverage.since_last_move = self.moves.since_last_move();
-        self.check_serving(&view)?;
-        self.wait_for_replication(era).await?;
-        Ok((NodeResponse::Answered(coverage), result))
+        run.await.map_err(panicked)?
     }
 
     /// Checks that this node is a primary with a valid lease, and that it has not lost any keys since the query

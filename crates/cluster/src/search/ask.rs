@@ -1,5 +1,5 @@
 //! Sends a query to every primary that may have keys. The query is retried until the answers together cover each key
-//! exactly once, or until it times out.
+//! exactly once, or until it times out. A query that accepts gaps leaves out the nodes that cannot answer.
 //!
 //! Must not know: how a node computes its answer.
 
@@ -14,7 +14,7 @@ use holdfast_cluster_state::NodeId;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
 use holdfast_engine::wait::WaitReason;
-use holdfast_search::QueryError;
+use holdfast_search::{AskTerms, NodeResults, QueryError};
 
 use super::SearchNode;
 use super::answer::NodeAnswer;
@@ -24,6 +24,8 @@ use super::messages::{self, NodeRequest, NodeResponse, SlotCoverage};
 /// The pause before the first retry. It doubles with each further retry.
 const MIN_RETRY_PAUSE: Duration = Duration::from_millis(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Time for which a query that accepts gaps is still retried, because a slot that moves leaves only a brief gap.
+const GAP_RETRY_TIME: Duration = Duration::from_millis(100);
 /// Time limit for a query that has no timeout of its own.
 const LONGEST_QUERY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time limit for telling the nodes to allow MIGRATE again after a failed attempt.
@@ -46,6 +48,10 @@ pub(super) enum AttemptError {
 }
 
 impl AttemptError {
+    fn down(node: NodeId) -> Self {
+        Self::Refused(node, "is down".to_owned())
+    }
+
     fn may_pass(&self) -> bool {
         match self {
             Self::Call(_, BusCallError::Unreachable(_))
@@ -53,6 +59,16 @@ impl AttemptError {
             | Self::Coverage(_)
             | Self::KeysMove => true,
             Self::Call(..) | Self::Failed(_) => false,
+        }
+    }
+
+    /// Returns `true` if the error only means that the keys of some slots cannot be searched.
+    fn is_gap(&self) -> bool {
+        match self {
+            Self::Call(_, BusCallError::Unreachable(_) | BusCallError::TimedOut)
+            | Self::Refused(..)
+            | Self::Coverage(CoverageError::Missing(_) | CoverageError::MissingSome) => true,
+            Self::Call(..) | Self::Coverage(_) | Self::KeysMove | Self::Failed(_) => false,
         }
     }
 
@@ -68,15 +84,24 @@ impl AttemptError {
     }
 }
 
+/// The nodes that one attempt asks.
+struct AskedNodes {
+    holders: Arc<KeyHolders>,
+    /// The nodes of `holders` that are not marked as failed.
+    running: Vec<NodeId>,
+    /// The time from which a node of `running` that cannot answer is left out, or `None` if all must answer.
+    gaps_from: Option<Instant>,
+}
+
 impl SearchNode {
-    /// Runs `query` on every primary that may have keys, and returns their results. If `deadline` is `None`, retries
+    /// Runs `query` on every primary that may have keys, and returns their results. Without a deadline, retries
     /// stop after `cluster-node-timeout`. The query stops on all nodes if `client` is killed.
     pub(super) async fn ask(
         self: &Arc<Self>,
         query: Vec<u8>,
-        deadline: Option<Instant>,
+        terms: AskTerms,
         client: Option<Arc<Client>>,
-    ) -> Result<Vec<Bytes>, ServerError> {
+    ) -> Result<NodeResults, ServerError> {
         let killed = async {
             match &client {
                 Some(client) => client.killed().await,
@@ -84,24 +109,62 @@ impl SearchNode {
             }
         };
         tokio::select! {
-            results = self.ask_until_complete(query, deadline) => results,
+            results = self.ask_until_complete(query, terms) => results,
             () = killed => Err(QueryError::Killed.into()),
         }
+    }
+
+    /// Runs `task` once on every replica, and returns their results. Without a deadline, it waits for
+    /// `cluster-node-timeout`.
+    pub(super) async fn inspect_replicas(
+        self: &Arc<Self>,
+        task: &[u8],
+        terms: AskTerms,
+    ) -> Result<NodeResults, ServerError> {
+        let deadline = terms.deadline.unwrap_or_else(|| self.end_of_node_timeout());
+        let request = NodeRequest::Inspect {
+            definitions: self.installed.version(),
+        };
+        let view = self.routing.view();
+        let replicas = view.state.node_groups.values().flat_map(|group| &group.replicas);
+        let send = |&node: &NodeId| match self.failed_node(&[node]) {
+            Some(node) => Err(AttemptError::down(node)),
+            None => Ok(self.send(node, request, task, deadline)),
+        };
+        let calls: Vec<_> = replicas.map(send).collect();
+        let mut results = NodeResults::default();
+        for call in calls {
+            match async { call?.await }.await {
+                Ok((_, part)) => results.parts.push(part),
+                Err(error) if terms.accepts_gaps && error.is_gap() => results.lacks_nodes = true,
+                Err(AttemptError::Failed(error)) => return Err(ServerError(error)),
+                Err(error) => {
+                    return Err(ServerError(format!(
+                        "ERR Not all replicas have answered: {error}"
+                    )));
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    fn end_of_node_timeout(&self) -> Instant {
+        Instant::now() + self.engine.config.cluster_node_timeout().min(LONGEST_QUERY)
     }
 
     async fn ask_until_complete(
         self: &Arc<Self>,
         query: Vec<u8>,
-        deadline: Option<Instant>,
-    ) -> Result<Vec<Bytes>, ServerError> {
+        terms: AskTerms,
+    ) -> Result<NodeResults, ServerError> {
         let busy = |_| ServerError::new("ERR Too many queries are waiting for other nodes");
         let _asking = self.asking.try_acquire().map_err(busy)?;
-        let node_timeout = self.engine.config.cluster_node_timeout();
-        let retry_until = deadline.unwrap_or_else(|| Instant::now() + node_timeout.min(LONGEST_QUERY));
-        let deadline = deadline.unwrap_or_else(|| Instant::now() + LONGEST_QUERY);
+        let retry_until = terms.deadline.unwrap_or_else(|| self.end_of_node_timeout());
+        let deadline = terms.deadline.unwrap_or_else(|| Instant::now() + LONGEST_QUERY);
+        let gaps_from = terms.accepts_gaps.then(|| Instant::now() + GAP_RETRY_TIME);
         let (mut pause, mut keys_move) = (MIN_RETRY_PAUSE, false);
         loop {
-            let error = match self.attempt(&query, keys_move, deadline).await {
+            let error = match self.attempt(&query, keys_move, gaps_from, deadline).await {
                 Ok(results) => return Ok(results),
                 Err(error) => error,
             };
@@ -151,12 +214,14 @@ impl SearchNode {
         }
     }
 
+    /// Asks the primaries once. If `gaps_from` is set, it leaves out those that are marked as failed.
     async fn attempt(
         self: &Arc<Self>,
         query: &[u8],
         keys_move: bool,
+        gaps_from: Option<Instant>,
         deadline: Instant,
-    ) -> Result<Vec<Bytes>, AttemptError> {
+    ) -> Result<NodeResults, AttemptError> {
         let view = self.routing.view();
         let holders = self.holders.get(&view, || Arc::new(KeyHolders::of(&view.state)));
         let needs_all = self.engine.config.cluster_require_full_coverage();
@@ -165,15 +230,24 @@ impl SearchNode {
                 "CLUSTERDOWN Hash slot not served".to_owned(),
             ));
         }
-        if let Some(error) = self.failed_node(&holders) {
-            return Err(error);
+        let mut running = holders.nodes.clone();
+        while let Some(node) = self.failed_node(&running) {
+            running.retain(|other| *other != node);
+            if gaps_from.is_none() || running.is_empty() {
+                return Err(AttemptError::down(node));
+            }
         }
+        let asked = AskedNodes {
+            holders,
+            running,
+            gaps_from,
+        };
         let work = async {
             if keys_move || !view.state.open_slots.is_empty() {
-                return self.collect_holding_moves(&holders, query, deadline).await;
+                return self.collect_holding_moves(&asked, query, deadline).await;
             }
             let began = Instant::now();
-            let (coverages, results) = self.collect(&holders, query, false, deadline).await?;
+            let (coverages, results) = self.collect(&asked, query, false, deadline).await?;
             match coverage::may_have_moved(&coverages, began.elapsed()) {
                 true => Err(AttemptError::KeysMove),
                 false => Ok(results),
@@ -181,54 +255,70 @@ impl SearchNode {
         };
         tokio::select! {
             results = work => results,
-            error = self.until_a_node_fails(&holders) => Err(error),
+            error = self.until_a_node_fails(&asked.running) => Err(error),
         }
     }
 
-    /// Runs the query on all nodes in `holders`, and checks that their answers cover each slot exactly once.
+    /// Runs the query on the running nodes, and checks that their answers cover each slot exactly once, apart from the
+    /// gaps that the query accepts. At least one node must answer.
     async fn collect(
         self: &Arc<Self>,
-        holders: &KeyHolders,
+        asked: &AskedNodes,
         query: &[u8],
         holds_moves: bool,
         deadline: Instant,
-    ) -> Result<(Vec<SlotCoverage>, Vec<Bytes>), AttemptError> {
+    ) -> Result<(Vec<SlotCoverage>, NodeResults), AttemptError> {
         let request = NodeRequest::Query {
             definitions: self.installed.version(),
             holds_moves,
         };
         let send = |node: &NodeId| self.send(*node, request, query, deadline);
-        let calls: Vec<_> = holders.nodes.iter().map(send).collect();
-        let (mut coverages, mut results) = (Vec::new(), Vec::new());
+        let calls: Vec<_> = asked.running.iter().map(send).collect();
+        let (mut coverages, mut parts, mut gap) = (Vec::new(), Vec::new(), None);
         for call in calls {
-            if let (NodeResponse::Answered(coverage), result) = call.await? {
-                coverages.push(coverage);
-                results.push(result);
+            match call.await {
+                Ok((NodeResponse::Answered(coverage), part)) => {
+                    coverages.push(coverage);
+                    parts.push(part);
+                }
+                Ok(_) => {}
+                Err(error) if asked.gaps_from.is_some() && error.is_gap() => gap = Some(error),
+                Err(error) => return Err(error),
             }
         }
-        holders.check(&coverages)?;
-        Ok((coverages, results))
+        let skips_failed = asked.running.len() < asked.holders.nodes.len();
+        let uncovered = asked.holders.check(&coverages).err().map(AttemptError::from);
+        // Retrying cannot close the gap that a failed node leaves.
+        let is_final =
+            (skips_failed && gap.is_none()) || asked.gaps_from.is_some_and(|from| Instant::now() >= from);
+        let lacks_nodes = match (gap, uncovered) {
+            (_, Some(error)) if !error.is_gap() => return Err(error),
+            (Some(error), _) | (None, Some(error)) if !is_final || parts.is_empty() => return Err(error),
+            (None, None) => skips_failed,
+            (Some(_), _) | (None, Some(_)) => true,
+        };
+        Ok((coverages, NodeResults { parts, lacks_nodes }))
     }
 
-    /// Blocks MIGRATE on all nodes in `holders`, runs the query, and unblocks MIGRATE. Fails if a MIGRATE ran anyway.
+    /// Blocks MIGRATE on the running nodes, runs the query, and unblocks MIGRATE. Fails if a MIGRATE ran anyway.
     async fn collect_holding_moves(
         self: &Arc<Self>,
-        holders: &KeyHolders,
+        asked: &AskedNodes,
         query: &[u8],
         deadline: Instant,
-    ) -> Result<Vec<Bytes>, AttemptError> {
+    ) -> Result<NodeResults, AttemptError> {
         let mut holds = MoveHolds {
             asker: self,
             id: rand::random(),
             nodes: Vec::new(),
         };
         // All queries block MIGRATE on the nodes in the same order, so two queries cannot deadlock.
-        for &node in &holders.nodes {
+        for &node in &asked.running {
             holds.nodes.push(node);
             self.send(node, NodeRequest::HoldMoves(holds.id), &[], deadline)
                 .await?;
         }
-        let (_, results) = self.collect(holders, query, true, deadline).await?;
+        let (_, results) = self.collect(asked, query, true, deadline).await?;
         // Keep the nodes in `holds` until all have answered, because an error cancels the remaining requests.
         for release in holds.release(deadline) {
             release.await?;
@@ -237,16 +327,15 @@ impl SearchNode {
         Ok(results)
     }
 
-    /// Waits until any node in `holders` is marked as failed. Without this check, a query would keep waiting for a
+    /// Waits until any of `nodes` is marked as failed. Without this check, a query would keep waiting for a
     /// frozen node even after a replica had taken over.
-    async fn until_a_node_fails(&self, holders: &KeyHolders) -> AttemptError {
+    async fn until_a_node_fails(&self, nodes: &[NodeId]) -> AttemptError {
         let changes = self.engine.waits.notifier(WaitReason::Cluster);
-        changes.until(|| self.failed_node(holders)).await
+        AttemptError::down(changes.until(|| self.failed_node(nodes)).await)
     }
 
-    fn failed_node(&self, holders: &KeyHolders) -> Option<AttemptError> {
-        let node = holders.nodes.iter().find(|node| self.plane.peer(**node).failed)?;
-        Some(AttemptError::Refused(*node, "is down".to_owned()))
+    fn failed_node(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        nodes.iter().copied().find(|node| self.plane.peer(*node).failed)
     }
 }
 

@@ -15,6 +15,9 @@ use super::messages::SlotCoverage;
 pub(super) enum CoverageError {
     #[error("no node answered for slot {0}")]
     Missing(u16),
+    /// Like `Missing`, in a cluster with unassigned slots.
+    #[error("no node answered for some slots")]
+    MissingSome,
     #[error("two nodes answered for slot {0}")]
     Twice(u16),
     #[error("the nodes disagree about the slots")]
@@ -81,6 +84,7 @@ impl KeyHolders {
         match covered == self.assigned {
             true => Ok(()),
             false if self.own_all_slots() => Err(CoverageError::Missing(first_gap.unwrap_or(next))),
+            false if covered < self.assigned => Err(CoverageError::MissingSome),
             false => Err(CoverageError::ViewsDiffer),
         }
     }

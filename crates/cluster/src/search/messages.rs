@@ -29,6 +29,8 @@ pub(super) enum NodeRequest {
     HoldMoves(u64),
     /// Ends the `HoldMoves` with this ID. The response is `Done` only if no MIGRATE has started in the meantime.
     ReleaseMoves(u64),
+    /// The node waits for `definitions`, and then runs the task in the body, whatever its role. The response is `Done`.
+    Inspect { definitions: u64 },
 }
 
 /// The header of a response.

@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `DEL key [key ...]`
 pub(crate) const DEL: Command = Command {
@@ -15,6 +15,7 @@ pub(crate) const DEL: Command = Command {
         flags: flags!(Flags: WRITE, DELETES_KEYS),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RM, DELETE))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Deletes keys.",
@@ -35,6 +36,7 @@ pub(crate) const UNLINK: Command = Command {
         flags: flags!(Flags: WRITE, FAST, DELETES_KEYS),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RM, DELETE))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "4.0.0",
         summary: "Deletes keys and frees their memory in the background.",

@@ -4,7 +4,7 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `EXISTS key [key ...]`
 pub(crate) const EXISTS: Command = Command {
@@ -14,6 +14,7 @@ pub(crate) const EXISTS: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Counts how many of the given keys exist.",
@@ -34,6 +35,7 @@ pub(crate) const TOUCH: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "3.2.1",
         summary: "Counts the given keys that exist and marks them as used.",
@@ -54,6 +56,7 @@ pub(crate) const TYPE: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Returns the type of a value.",

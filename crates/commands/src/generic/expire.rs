@@ -8,7 +8,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `EXPIRE key seconds [NX|XX|GT|LT]`
 pub(crate) const EXPIRE: Command = Command {
@@ -18,6 +18,7 @@ pub(crate) const EXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
+        values: ValueNeed::IfIndexed,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Sets a key to expire after a number of seconds.",
@@ -51,6 +52,7 @@ pub(crate) const PEXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
+        values: ValueNeed::IfIndexed,
         group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Sets a key to expire after a number of milliseconds.",
@@ -84,6 +86,7 @@ pub(crate) const EXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
+        values: ValueNeed::IfIndexed,
         group: CommandGroup::Generic,
         since: "1.2.0",
         summary: "Sets a key to expire at a Unix time in seconds.",
@@ -117,6 +120,7 @@ pub(crate) const PEXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
+        values: ValueNeed::IfIndexed,
         group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Sets a key to expire at a Unix time in milliseconds.",

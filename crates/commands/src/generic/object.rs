@@ -9,7 +9,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `OBJECT`
 pub(crate) const OBJECT: Command = Command {
@@ -34,6 +34,7 @@ pub(crate) const OBJECT_ENCODING: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Returns the internal encoding of a value.",
@@ -54,6 +55,7 @@ pub(crate) const OBJECT_FREQ: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "4.0.0",
         summary: "Returns the logarithmic access counter of a key.",
@@ -91,6 +93,7 @@ pub(crate) const OBJECT_IDLETIME: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Returns the seconds since a key was last used.",
@@ -111,6 +114,7 @@ pub(crate) const OBJECT_REFCOUNT: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Returns the reference count of a value.",
@@ -198,7 +202,8 @@ fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             | ValueRef::Hash(_)
             | ValueRef::Zset(_)
             | ValueRef::Stream(_)
-            | ValueRef::Extension(_),
+            | ValueRef::Extension(_)
+            | ValueRef::Cold(_),
         ) => false,
     };
     ctx.done_int(if shared { SHARED_INTEGER_REFCOUNT } else { 1 })

@@ -12,7 +12,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 const ARGS: &[Arg] = &[
     Arg::key("key", 0),
@@ -32,6 +32,7 @@ pub(crate) const RESTORE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: DANGEROUS, KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Creates a key from the bytes that DUMP returned.",
@@ -51,6 +52,7 @@ pub(crate) const RESTORE_ASKING: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, ASKING, SYSCMD),
         acl: flags!(Acl: DANGEROUS, KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
+        values: ValueNeed::Never,
         group: CommandGroup::Server,
         since: "3.0.0",
         summary: "RESTORE of a key whose slot is being moved here.",

@@ -3,8 +3,14 @@
 //! ```text
 //! cursor:  [ cursor within the shard's table | shard number ]      a scan starts and ends at 0
 //! ```
+//!
+//! The standalone port of a cluster uses a [`SlotCursor`] instead, because a scan there continues on other nodes.
+
+use std::ops::RangeInclusive;
 
 use holdfast_resp::Reply;
+use holdfast_storage::keyspace::Keyspace;
+use holdfast_storage::slot::{SLOTS, key_slot};
 use holdfast_storage::{glob, numeric};
 
 use crate::args::{ArgCursor, Args};
@@ -156,7 +162,10 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let cursor = parse_cursor(args.get(1))?;
     let options = ScanOptions::parse(args.cursor(2), ScanTarget::Keys)?;
     let mut keys = Reply::new(Vec::new(), ctx.reply.proto());
-    let (cursor, found) = walk(ctx, cursor, &options, &mut keys);
+    let (cursor, found) = match ctx.limits.scan_last_slot {
+        Some(last) => walk_slots(ctx, SlotCursor::unpack(cursor), last, &options, &mut keys),
+        None => walk(ctx, cursor, 0..=SLOTS - 1, u64::MAX, &options, &mut keys),
+    };
     ctx.reply.array(2);
     ctx.reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
     ctx.reply.array(found);
@@ -164,9 +173,97 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
+/// The cursor of a scan over a cluster. The scan visits ranges of consecutive slots, each on the node that owns it.
+///
+/// ```text
+/// [ fingerprint: 16 bits | first slot of the range: 14 | cursor within the table: 14 | shard number: 9 ]
+/// ```
+///
+/// The cursor is below 2^53, so that clients with only floating-point numbers can hold it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlotCursor {
+    /// The first slot of the current range.
+    pub slot: u16,
+    /// Identifies the process and the range's last slot. `position` is valid only while both stay the same.
+    fingerprint: u16,
+    /// The cursor within the node's keyspace.
+    position: u64,
+}
+
+impl SlotCursor {
+    const SLOT_SHIFT: u32 = 14 + Keyspace::SHARDS.trailing_zeros();
+    const FINGERPRINT_SHIFT: u32 = Self::SLOT_SHIFT + SLOTS.trailing_zeros();
+    const MAX_POSITION: u64 = (1 << Self::SLOT_SHIFT) - 1;
+
+    /// Parses a cursor. Invalid text gives the first position, and the command's handler reports it.
+    pub fn parse(text: &[u8]) -> Self {
+        Self::unpack(parse_cursor(text).unwrap_or(0))
+    }
+
+    fn unpack(cursor: u64) -> Self {
+        Self {
+            slot: (cursor >> Self::SLOT_SHIFT) as u16 % SLOTS,
+            fingerprint: (cursor >> Self::FINGERPRINT_SHIFT) as u16,
+            position: cursor & Self::MAX_POSITION,
+        }
+    }
+
+    fn pack(self) -> u64 {
+        u64::from(self.fingerprint) << Self::FINGERPRINT_SHIFT
+            | u64::from(self.slot) << Self::SLOT_SHIFT
+            | self.position
+    }
+}
+
+/// Continues the scan of the slots from the cursor's to `last`, or restarts it if the cursor is from another process or
+/// for another range. Returns the next cursor and the number of matches.
+fn walk_slots(
+    ctx: &mut Ctx<'_, '_>,
+    cursor: SlotCursor,
+    last: u16,
+    options: &ScanOptions<'_>,
+    keys: &mut Reply,
+) -> (u64, usize) {
+    let fingerprint = ctx.data.keyspace().table_hash(&last.to_le_bytes()) as u16;
+    let position = if cursor.fingerprint == fingerprint {
+        cursor.position
+    } else {
+        0
+    };
+    let (position, found) = walk(
+        ctx,
+        position,
+        cursor.slot..=last,
+        SlotCursor::MAX_POSITION,
+        options,
+        keys,
+    );
+    let (slot, fingerprint) = match position {
+        0 => ((last + 1) % SLOTS, 0),
+        _ => (cursor.slot, fingerprint),
+    };
+    let next = SlotCursor {
+        slot,
+        fingerprint,
+        position,
+    };
+    (next.pack(), found)
+}
+
 /// Scans buckets until COUNT keys are found or `10 * COUNT` buckets have been visited. Empty shards do not count toward
 /// the bucket limit. Writes the matching keys to `keys`, and returns the next cursor and the number of matches.
-fn walk(ctx: &mut Ctx<'_, '_>, cursor: u64, options: &ScanOptions<'_>, keys: &mut Reply) -> (u64, usize) {
+///
+/// Skips keys outside `slots`. Stops only at a cursor of at most `max_cursor`. Such cursors recur at regular intervals,
+/// because a table's cursor counts in reversed bit order.
+fn walk(
+    ctx: &mut Ctx<'_, '_>,
+    cursor: u64,
+    slots: RangeInclusive<u16>,
+    max_cursor: u64,
+    options: &ScanOptions<'_>,
+    keys: &mut Reply,
+) -> (u64, usize) {
+    let has_all_slots = slots.len() == usize::from(SLOTS);
     let keyspace = ctx.data.keyspace();
     let shards = keyspace.shard_count() as u64;
     let bits = shards.trailing_zeros();
@@ -175,18 +272,19 @@ fn walk(ctx: &mut Ctx<'_, '_>, cursor: u64, options: &ScanOptions<'_>, keys: &mu
     let mut steps = options.count.saturating_mul(10);
     let mut found = 0;
     while shard < shards {
-        if found >= options.count || steps == 0 {
+        if (found >= options.count || steps == 0) && within << bits <= max_cursor {
             return (within << bits | shard, found);
         }
         ctx.data.switch_shard(shard as u16);
         let table = &ctx.data.locked().shard(shard as u16).dbs[db].table;
         if !table.is_empty() {
-            steps -= 1;
+            steps = steps.saturating_sub(1);
         }
         within = table.scan(within, |entry| {
             let live = entry.expire_at_ms().is_none_or(|at| at > live_at);
             let right_kind = |name: &[u8]| name.eq_ignore_ascii_case(entry.kind().name().as_bytes());
-            let shown = live && !keyspace.hidden.has(entry.key());
+            let is_in_range = has_all_slots || slots.contains(&key_slot(entry.key()));
+            let shown = live && is_in_range && !keyspace.hidden.has(entry.key());
             if shown && options.kind.is_none_or(right_kind) && options.matches(entry.key()) {
                 keys.bulk(entry.key());
                 found += 1;

@@ -153,6 +153,7 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> C
         SortBy::Nothing => loaded.elements,
         SortBy::Element => order::by_element(loaded.elements, &options, &range, number)?,
         SortBy::Pattern(pattern) => {
+            pattern::warm(&mut ctx.data, &[pattern], &loaded.elements)?;
             order::by_pattern(ctx, loaded.elements, pattern, &options, &range, number)?
         }
     };
@@ -161,6 +162,7 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> C
     } else {
         &sorted[range]
     };
+    pattern::warm(&mut ctx.data, &options.get, chosen)?;
     match options.store {
         None => answer(ctx, chosen, &options.get),
         Some(to) => store(ctx, to, chosen, &options.get),
@@ -191,6 +193,7 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
     let in_script = ctx.in_script;
     match ctx.data.get(key) {
         None => whole(Vec::new()),
+        Some(ValueRef::Cold(cold)) => cold.unexpected(),
         Some(ValueRef::List(list)) => match options.by {
             SortBy::Nothing => {
                 let Range { start, end } = options.range(list.len());

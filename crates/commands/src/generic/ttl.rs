@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `TTL key`
 pub(crate) const TTL: Command = Command {
@@ -16,6 +16,7 @@ pub(crate) const TTL: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Returns the TTL of a key in seconds.",
@@ -36,6 +37,7 @@ pub(crate) const PTTL: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Returns the TTL of a key in milliseconds.",
@@ -56,6 +58,7 @@ pub(crate) const EXPIRETIME: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time in seconds at which a key expires.",
@@ -75,6 +78,7 @@ pub(crate) const PEXPIRETIME: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
+        values: ValueNeed::Never,
         group: CommandGroup::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time in milliseconds at which a key expires.",
@@ -94,6 +98,7 @@ pub(crate) const PERSIST: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
+        values: ValueNeed::IfIndexed,
         group: CommandGroup::Generic,
         since: "2.2.0",
         summary: "Removes a key's expiry.",

@@ -1,12 +1,13 @@
 //! HLEN, HEXISTS and HSTRLEN: <https://redis.io/commands/hlen>.
 
 use holdfast_storage::types::hash::Hash;
+use holdfast_storage::value::Kind;
 
 use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `HLEN key`
 pub(crate) const HLEN: Command = Command {
@@ -16,6 +17,7 @@ pub(crate) const HLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns the number of fields.",
@@ -68,7 +70,7 @@ pub(crate) const HSTRLEN: Command = Command {
 };
 
 fn hlen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let len = ctx.data.read::<Hash>(args.get(1))?.map_or(0, Hash::len);
+    let len = ctx.data.length(args.get(1), Kind::Hash)?;
     ctx.done_int(len as i64)
 }
 

@@ -2,6 +2,7 @@
 
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::list::List;
+use holdfast_storage::value::Kind;
 
 use super::ends::write;
 use crate::args::{self, Args};
@@ -9,7 +10,7 @@ use crate::cost::{self, Cost};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `LLEN key`
 pub(crate) const LLEN: Command = Command {
@@ -19,6 +20,7 @@ pub(crate) const LLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::List,
         since: "1.0.0",
         summary: "Returns the length of a list.",
@@ -75,7 +77,7 @@ fn steps_to_index(args: Args<'_>, _: usize) -> usize {
 }
 
 fn llen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let len = ctx.data.read::<List>(args.get(1))?.map_or(0, List::len);
+    let len = ctx.data.length(args.get(1), Kind::List)?;
     ctx.done_int(len as i64)
 }
 

@@ -1,13 +1,14 @@
 //! SCARD, SISMEMBER, SMISMEMBER and SMEMBERS: <https://redis.io/commands/smembers>.
 
 use holdfast_storage::types::set::Set;
+use holdfast_storage::value::Kind;
 
 use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `SCARD key`
 pub(crate) const SCARD: Command = Command {
@@ -17,6 +18,7 @@ pub(crate) const SCARD: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns the number of members.",
@@ -89,7 +91,7 @@ pub(crate) const SMEMBERS: Command = Command {
 };
 
 fn scard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let len = ctx.data.read::<Set>(args.get(1))?.map_or(0, Set::len);
+    let len = ctx.data.length(args.get(1), Kind::Set)?;
     ctx.done_int(len as i64)
 }
 

@@ -1,6 +1,7 @@
 //! ZCARD, ZSCORE, ZMSCORE, ZRANK, ZREVRANK, ZCOUNT and ZLEXCOUNT: queries with short replies.
 
 use holdfast_storage::types::zset::Zset;
+use holdfast_storage::value::Kind;
 
 use super::bounds;
 use crate::args::Args;
@@ -8,7 +9,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `ZCARD key`
 pub(crate) const ZCARD: Command = Command {
@@ -18,6 +19,7 @@ pub(crate) const ZCARD: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Returns the number of members.",
@@ -156,7 +158,7 @@ pub(crate) const ZLEXCOUNT: Command = Command {
 };
 
 fn zcard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let len = ctx.data.read::<Zset>(args.get(1))?.map_or(0, Zset::len);
+    let len = ctx.data.length(args.get(1), Kind::Zset)?;
     ctx.done_int(len as i64)
 }
 

@@ -57,6 +57,7 @@ impl<'a> CombineInput<'a> {
     /// Looks up an input key. A missing key is treated as an empty set.
     pub fn find(data: &mut Data<'_, '_>, key: &'a [u8]) -> Result<Self, CmdError> {
         let len = match data.get(key) {
+            Some(ValueRef::Cold(cold)) => cold.unexpected(),
             None => 0,
             Some(ValueRef::Zset(set)) => set.len(),
             Some(ValueRef::Set(set)) => set.len(),
@@ -82,6 +83,7 @@ impl<'a> CombineInput<'a> {
     fn each(&self, data: &mut Data<'_, '_>, mut each: impl FnMut(&[u8], f64)) {
         let weight = self.weight;
         match data.peek(self.key) {
+            Some(ValueRef::Cold(cold)) => cold.unexpected(),
             Some(ValueRef::Zset(set)) => set.iter().for_each(|(member, score)| {
                 let score = number(weight * self.counted(score));
                 member.with_bytes(|member| each(member, score));
@@ -117,6 +119,7 @@ impl<'a> CombineInput<'a> {
     ) {
         let weight = self.weight;
         match data.peek(self.key) {
+            Some(ValueRef::Cold(cold)) => cold.unexpected(),
             Some(ValueRef::Zset(set)) => {
                 members.retain_mut(|(member, score)| {
                     decide(score, set.score(member).map(|score| self.weighted(score)))

@@ -33,6 +33,25 @@ impl KeyGrammar {
     }
 }
 
+/// Whether a command needs the values of its keys, which may be compressed or on disk (ADR 0072). Without them, it can
+/// use a key's type, encoding, length and expiry, and can replace or delete the key.
+#[derive(Clone, Copy, Debug)]
+pub enum ValueNeed {
+    /// It needs them.
+    Always,
+    /// It does not.
+    Never,
+    /// It needs them if it has one of `options`.
+    WithOption {
+        /// The index of the first option.
+        from: u8,
+        /// The names of the options.
+        options: &'static [&'static str],
+    },
+    /// It does not, but it changes its keys, so the search indexes that cover them need the values.
+    IfIndexed,
+}
+
 /// The arguments that logs and MONITOR must not show.
 #[derive(Clone, Copy, Debug)]
 pub enum SecretArgs {

@@ -1,6 +1,7 @@
 //! XLEN, XRANGE, XREVRANGE: <https://redis.io/commands/xrange>.
 
 use holdfast_storage::types::stream::Stream;
+use holdfast_storage::value::Kind;
 
 use super::id::{self, IntervalEnd};
 use super::reply;
@@ -9,7 +10,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 /// `XLEN key`
 pub(crate) const XLEN: Command = Command {
@@ -19,6 +20,7 @@ pub(crate) const XLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns the number of entries of a stream.",
@@ -79,7 +81,7 @@ pub(crate) const XREVRANGE: Command = Command {
 };
 
 fn xlen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let len = ctx.data.read::<Stream>(args.get(1))?.map_or(0, Stream::len);
+    let len = ctx.data.length(args.get(1), Kind::Stream)?;
     ctx.done_int(i64::try_from(len).unwrap_or(i64::MAX))
 }
 

@@ -2,12 +2,13 @@
 
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::{Class, Event};
+use holdfast_storage::value::Kind;
 
 use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 use crate::string::raw;
 use crate::string::set::store;
 
@@ -38,6 +39,7 @@ pub(crate) const STRLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::String,
         since: "2.2.0",
         summary: "Returns the length of a string.",
@@ -63,7 +65,7 @@ fn append(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn strlen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let len = ctx.data.string(args.get(1))?.map_or(0, |text| text.len());
+    let len = ctx.data.length(args.get(1), Kind::String)?;
     ctx.done_int(len as i64)
 }
 

@@ -11,7 +11,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeyGrammar, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeyGrammar, KeySpec, Spec, ValueNeed};
 use crate::string::condition::ValueCondition;
 use crate::string::expiry::{ExpiryArg, delete_if_past};
 use crate::string::get::reply_string;
@@ -27,6 +27,10 @@ pub(crate) const SET: Command = Command {
             ..KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS))
         }],
         key_grammar: KeyGrammar::Set,
+        values: ValueNeed::WithOption {
+            from: 3,
+            options: &["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"],
+        },
         group: CommandGroup::String,
         since: "1.0.0",
         summary: "Stores a string at a key, with options for conditions and expiry.",

@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 use crate::string::expiry::ExpiryUnit;
 use crate::string::set::{store, store_with_expiry};
 
@@ -19,6 +19,7 @@ pub(crate) const SETNX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, INSERT))],
+        values: ValueNeed::Never,
         group: CommandGroup::String,
         since: "1.0.0",
         summary: "Stores a string if the key does not exist.",
@@ -38,6 +39,7 @@ pub(crate) const SETEX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
+        values: ValueNeed::Never,
         group: CommandGroup::String,
         since: "2.0.0",
         summary: "Stores a string that expires after a number of seconds.",
@@ -57,6 +59,7 @@ pub(crate) const PSETEX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
+        values: ValueNeed::Never,
         group: CommandGroup::String,
         since: "2.6.0",
         summary: "Stores a string that expires after a number of milliseconds.",

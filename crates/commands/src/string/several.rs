@@ -9,7 +9,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 use crate::string::set::store;
 
 /// `MGET key [key ...]`
@@ -40,6 +40,7 @@ pub(crate) const MSET: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::range(1, -1, 2, flags!(KeyFlags: OW, UPDATE))],
+        values: ValueNeed::Never,
         group: CommandGroup::String,
         since: "1.0.1",
         summary: "Stores strings at several keys.",
@@ -60,6 +61,7 @@ pub(crate) const MSETNX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::range(1, -1, 2, flags!(KeyFlags: OW, INSERT))],
+        values: ValueNeed::Never,
         group: CommandGroup::String,
         since: "1.0.1",
         summary: "Stores strings at several keys if none of the keys exists.",
@@ -75,6 +77,7 @@ fn mget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.reply.array(args.len() - 1);
     for key in args.from(1) {
         match ctx.data.get(key) {
+            Some(ValueRef::Cold(cold)) => cold.unexpected(),
             Some(ValueRef::Int(i)) => ctx.reply.bulk_int(i),
             Some(ValueRef::Str { bytes, .. }) => ctx.reply.bulk(bytes),
             Some(ValueRef::Heap(text)) => super::get::reply_heap_string(ctx.reply, text),

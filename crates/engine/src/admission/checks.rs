@@ -4,8 +4,8 @@
 
 use holdfast_cluster_state::Feature;
 use holdfast_commands::restores_array;
-use holdfast_commands::spec::{CommandGroup, Flags};
-use holdfast_resp::{Frame, Proto};
+use holdfast_commands::spec::{CommandGroup, Flags, ValueNeed};
+use holdfast_resp::{Frame, OwnedFrame, Proto};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{HashedKey, Locked};
@@ -13,6 +13,8 @@ use holdfast_storage::keyspace::{HashedKey, Locked};
 use super::{Denial, ScriptState, slots};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
+use crate::client::flag;
+use crate::cold::command::{queued, read_values};
 use crate::engine::eviction::EvictionOutcome;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::route::Redirect;
@@ -24,6 +26,7 @@ use crate::{READONLY, STALE, observe};
 
 type Checked = Result<(), Denial>;
 
+const NOAUTH: &str = "NOAUTH Authentication required.";
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// A slot import leaves `maxmemory / IMPORT_RESERVE_DIVISOR` free, so that the import fails before the clients do.
@@ -68,9 +71,14 @@ pub(super) fn enabled(session: &Session, entry: &CommandEntry) -> Checked {
 /// Checks that the client has logged in.
 #[inline(always)]
 pub(super) fn authenticated(session: &Session, entry: &CommandEntry) -> Checked {
+    deny_if(session.needs_auth() && !entry.is(Flags::NO_AUTH), NOAUTH)
+}
+
+/// Applies `sentinel-password`.
+pub(super) fn sentinel_login(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
-        session.needs_auth() && !entry.is(Flags::NO_AUTH),
-        "NOAUTH Authentication required.",
+        session.needs_sentinel_login() && !entry.is(Flags::NO_AUTH),
+        NOAUTH,
     )
 }
 
@@ -139,6 +147,12 @@ fn route(
     keys: &[HashedKey<'_>],
 ) -> Checked {
     feature_level(w, entry, frame)?;
+    // Any node may subscribe to a shard channel for the standalone port, or refuse WATCH inside MULTI.
+    let is_misplaced =
+        || session.multi.is_some() && entry.is(Flags::NOT_QUEUED) && !entry.is(Flags::RUNS_QUEUE);
+    if session.is_standalone && (entry.is(Flags::SETS_CONNECTION) || is_misplaced()) {
+        return Ok(());
+    }
     let hash = keys
         .first()
         .filter(|_| matches!(entry.keys, KeyPlan::One(_)))
@@ -163,6 +177,15 @@ fn feature_level(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Che
         return Err(Denial::Error(error.into()));
     }
     Ok(())
+}
+
+/// Refuses a request for another node that some member of the cluster may not understand.
+#[inline(always)]
+pub(super) fn may_forward(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
+    match slots::missing_feature(w, Feature::Forwarding) {
+        Some(error) => Err(error.into()),
+        None => feature_level(w, entry, frame),
+    }
 }
 
 /// Delays PUBLISH while the queues of the cluster bus are full.
@@ -197,7 +220,7 @@ fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     };
     if w.command.imports_slots && w.settings.policy == EvictionPolicy::NoEviction && needs_memory() {
         let limit = w.settings.maxmemory - w.settings.maxmemory / IMPORT_RESERVE_DIVISOR;
-        deny_if(session.engine.is_over(limit), IMPORT_OOM)?;
+        deny_if(session.engine.lacks_room(limit), IMPORT_OOM)?;
     }
     // While nothing can be evicted, commands that need no memory check at most once per millisecond.
     if w.headroom.exhausted_ms == Some(w.steady_ms) && !needs_memory() {
@@ -206,6 +229,23 @@ fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     match session.engine.run_eviction(w) {
         EvictionOutcome::Proceed => Ok(()),
         EvictionOutcome::OutOfMemory => deny_if(needs_memory(), OOM),
+        EvictionOutcome::Cooling => {
+            // A write that needs no memory of its own still makes a value hot.
+            let grows = |entry: &CommandEntry| {
+                let warms = !entry.spec.keys.is_empty() && matches!(entry.spec.values, ValueNeed::Always);
+                entry.is(Flags::DENYOOM) || (entry.may_replicate() && warms)
+            };
+            let must_wait = match &session.multi {
+                Some(multi) => {
+                    entry.is(Flags::RUNS_QUEUE) && multi.queue.iter().any(|(entry, _)| grows(entry))
+                }
+                None => grows(entry),
+            };
+            match must_wait && w.source == Source::Clients && !session.is_replica {
+                true => Err(Denial::Wait(WaitReason::Cooling.until_woken())),
+                false => Ok(()),
+            }
+        }
         EvictionOutcome::Unfinished => {
             let can_wait = w.source == Source::Clients && !session.is_replica;
             if session.engine.eviction_keeps_up(w.settings.maxmemory) || !can_wait || !needs_memory() {
@@ -230,12 +270,17 @@ pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
 fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
     let engine = &session.engine;
     let needs_primary = |e: &CommandEntry| e.is(Flags::WRITE) || (e.is(Flags::READONLY) && !session.readonly);
-    let is_redirected = || match &session.multi {
-        Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| needs_primary(e)),
-        Some(_) | None => needs_primary(entry),
+    let runs_any = |matches: &dyn Fn(&CommandEntry) -> bool| match &session.multi {
+        Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| matches(e)),
+        Some(_) | None => matches(entry),
     };
+    // A new primary lacks its replica until the old one has followed it. On the standalone port, that is part of the pause.
+    let writes = |e: &CommandEntry| e.is(Flags::WRITE) || (observe::runs_script(e) && e.may_replicate());
+    if session.is_standalone && engine.awaits_in_sync_replicas() && runs_any(&writes) {
+        return Err(Denial::Wait(WaitReason::Replication.until_woken()));
+    }
     if session.client.follows_redirects()
-        && is_redirected()
+        && runs_any(&needs_primary)
         && let Some(redirect) = engine.redirect_to_primary()
     {
         // During a failover, the new primary may still be a replica and send the client back.
@@ -261,7 +306,7 @@ pub(super) fn waiter_restore(w: &Worker, waiter: &Waiter) -> Checked {
 #[inline(always)]
 pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(
-        script.flags.has(ScriptFlags::NO_CLUSTER) && w.router.is_some(),
+        script.flags.has(ScriptFlags::NO_CLUSTER) && w.settings.limits.cluster,
         "ERR Can not run script on cluster, 'no-cluster' flag is set.",
     )?;
     deny_if(
@@ -291,7 +336,7 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
         && match script.in_exec {
             // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
             // while EXEC holds its locks.
-            true => !w.headroom.remains(w.settings.maxmemory) && w.engine.is_over(w.settings.maxmemory),
+            true => !w.headroom.remains(w.settings.maxmemory) && w.engine.lacks_room(w.settings.maxmemory),
             false => !w.engine_handle().make_room(w),
         };
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);
@@ -395,6 +440,35 @@ pub(super) fn recheck_slot(
     Ok(())
 }
 
+/// Delays a script until the values of its declared keys have been read from disk.
+#[inline(always)]
+pub(super) fn script_values(
+    session: &mut Session,
+    w: &Worker,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+    locked: &Locked<'_>,
+) -> Checked {
+    if w.engine.cold.tier.has_disk() {
+        read_values(session, w, [(entry, *frame)].into_iter(), locked)?;
+    }
+    Ok(())
+}
+
+/// Delays EXEC until its values have been read from disk. If one cannot be read, no command runs.
+#[inline(always)]
+pub(super) fn queue_values(
+    session: &mut Session,
+    w: &Worker,
+    queue: &[(&'static CommandEntry, OwnedFrame)],
+    locked: &Locked<'_>,
+) -> Checked {
+    read_values(session, w, queued(queue), locked).map_err(|denial| match denial {
+        Denial::Error(text) => format!("EXECABORT Transaction discarded because of: {text}").into(),
+        Denial::Redirect(_) | Denial::Wait(_) => denial,
+    })
+}
+
 /// Checks that this node serves the keys of a script's command, and that they share one slot if required.
 #[inline(always)]
 pub(super) fn script_slot(
@@ -407,6 +481,16 @@ pub(super) fn script_slot(
 ) -> Checked {
     if w.router.is_some() {
         feature_level(w, entry, frame)?;
+        if session.is_standalone {
+            return Ok(slots::from_standalone_script(
+                session,
+                w,
+                entry,
+                frame,
+                locked,
+                script.slot,
+            )?);
+        }
         let one_slot =
             !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS);
         slots::from_script(
@@ -428,6 +512,7 @@ pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
         return Ok(());
     };
     match waiters::elsewhere(routing, &w.engine.config, waiter) {
+        Some(_) if waiter.client.has_flag(flag::STANDALONE) => Err(Redirect::Down.into()),
         Some(text) => Err(text.into()),
         None if waiters::must_wait(routing, waiter) => Err(Redirect::Wait.into()),
         None => Ok(()),

@@ -5,7 +5,7 @@
 //! locks, the command is routed again. With the locks held, the decision stays valid until the command runs.
 
 use holdfast_cluster_state::Feature;
-use holdfast_cluster_state::state::Route;
+use holdfast_cluster_state::state::{Route, View};
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
 use holdfast_resp::Frame;
@@ -146,6 +146,12 @@ impl KeyLookup<'_, '_> {
 }
 
 impl Session {
+    /// Returns `true` if this client's requests may use several slots.
+    #[inline]
+    pub fn may_cross_slots(&self, view: &View) -> bool {
+        self.is_standalone && view.has_one_owner() && self.engine.config.standalone_cross_slot()
+    }
+
     fn client_mode(&self) -> ClientMode {
         ClientMode {
             asking: self.asking,
@@ -280,6 +286,32 @@ pub fn from_script(
     Ok(())
 }
 
+/// Like [`from_script`], for a client of the standalone port. `slot` is that of the script's first declared key.
+///
+/// Unless requests may cross slots, the script may use only that slot. Whether it works then does not depend on which
+/// slots happen to be on the same node.
+///
+/// # Errors
+/// Returns the error message for the script.
+pub fn from_standalone_script(
+    session: &Session,
+    w: &mut Worker,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+    locked: &Locked<'_>,
+    slot: Option<u16>,
+) -> Result<(), String> {
+    let mut used = None;
+    from_script(session, w, entry, frame, locked, Some(&mut used))?;
+    if entry.uses_all_keys() || used.is_some_and(|used| Some(used) != slot) {
+        if w.settings.limits.cluster {
+            return Err("CROSSSLOT A script may use only the slot of its declared keys".to_owned());
+        }
+        w.counters.cross_slot += 1;
+    }
+    Ok(())
+}
+
 fn decide<'f>(
     session: &Session,
     w: &mut Worker,
@@ -318,6 +350,7 @@ fn decide<'f>(
     // Borrow the cluster view. Cloning its `Arc` would make all threads contend for the reference count.
     let view = reader.seen();
     let mut routing = Routing::new(view);
+    routing.may_cross_slots = session.may_cross_slots(view);
     let mut writes = false;
     for (entry, frame) in commands {
         writes |= entry.may_replicate();
@@ -332,6 +365,9 @@ fn decide<'f>(
         }
     }
     *open = routing.depends_on_keys();
+    if routing.crosses_slots && (locked.is_none() || by == RoutedFor::Script) {
+        w.counters.cross_slot += 1;
+    }
     let mut rules = cluster.rules(&engine.config, view);
     rules.down &= !ignores_changes;
     if let Err(redirect) = routing.decide(session.client_mode(), &rules) {

@@ -27,9 +27,10 @@ use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::Kind;
 
 use super::{Key, WaitState, Waiter, awaited_kind};
-use crate::admission::{self, Moment, Requester, admit};
+use crate::admission::{self, Denial, Moment, Requester, admit};
 use crate::client::flag;
-use crate::execute::{self, Caller, Change, ChangeKind, record};
+use crate::execute::{self, Caller, Change, ChangeKind, Suspension, record};
+use crate::receipts::PendingReceipt;
 use crate::registry::Run;
 use crate::worker::{Issuer, Worker};
 
@@ -142,6 +143,11 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         if denial.wait(&w.engine).is_some() {
             return ServeOutcome::StillBlocked(None);
         }
+        if matches!(denial, Denial::Redirect(_)) && waiter.client.has_flag(flag::STANDALONE) {
+            drop(wait_state);
+            super::refuse(&engine, Some(locked), waiter);
+            return ServeOutcome::Over;
+        }
         let text = denial.into_text();
         w.count_error(text.as_bytes());
         engine.stats.command(w.id, waiter.entry.id).reject();
@@ -160,6 +166,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     let caller = Caller {
         db: waiter.db,
         may_block: true,
+        may_wait_for_disk: false,
         no_touch: waiter.client.has_flag(flag::NO_TOUCH),
         known: &[],
     };
@@ -172,6 +179,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         tracker: waiter.client.tracker(),
         import_source: w.settings.import_mode && waiter.client.has_flag(flag::IMPORT_SOURCE),
         resumed: true,
+        receipt: waiter.receipt.as_deref().map(PendingReceipt::for_own_buffer),
     };
     let pusher = std::mem::replace(&mut w.command.issuer, issuer);
     record::locked(w);
@@ -182,7 +190,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     }
     w.command.issuer = pusher;
     let inner = std::mem::replace(&mut w.reply, outer);
-    if let Some(wait) = wait {
+    if let Some(Suspension::Keys(wait)) = wait.as_deref() {
         return ServeOutcome::StillBlocked(wait.retry_ms);
     }
     engine.blocking.finish(

@@ -70,3 +70,19 @@ pub fn unblock(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Wa
     }
     is_open
 }
+
+/// Ends the wait of a client of the standalone port without a reply, so that its command can run on another node. Does
+/// nothing and returns `false` for any other client. For `locked`, see [`unblock`].
+pub fn refuse(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Waiter>) -> bool {
+    if !waiter.client.has_flag(flag::STANDALONE) {
+        return false;
+    }
+    let wait_state = waiter.wait_state.lock();
+    if *wait_state == WaitState::Open {
+        waiter.refused.store(true, Ordering::Release);
+        engine
+            .blocking
+            .finish(waiter, wait_state, &engine.keyspace, locked, &[]);
+    }
+    true
+}

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::Client;
 use crate::acks::{AckCondition, Acks};
+use crate::receipts::PendingReceipt;
 use crate::registry::CommandEntry;
 
 /// A blocked client.
@@ -50,6 +51,10 @@ pub struct Waiter {
     /// wait.
     pub(crate) wait_state: Mutex<WaitState>,
     pub(crate) done: AtomicBool,
+    /// See [`Self::is_refused`].
+    pub(crate) refused: AtomicBool,
+    /// The receipt to log with the command's write, if the request was forwarded.
+    pub(crate) receipt: Option<Box<PendingReceipt>>,
 }
 
 /// Whether a blocked client is still waiting for its reply.
@@ -85,6 +90,8 @@ impl Waiter {
             alarm_ms: AtomicI64::new(0),
             wait_state: Mutex::new(WaitState::Open),
             done: AtomicBool::new(false),
+            refused: AtomicBool::new(false),
+            receipt: None,
         }
     }
 
@@ -103,6 +110,11 @@ impl Waiter {
     /// Returns the first awaited key.
     pub fn first_key(&self) -> Option<&[u8]> {
         self.keys().next()
+    }
+
+    /// Returns `true` if the wait has ended without a reply, because the command must run on another node.
+    pub fn is_refused(&self) -> bool {
+        self.refused.load(Ordering::Acquire)
     }
 
     /// Returns `true` once the waiter has been served or cancelled.

@@ -8,6 +8,7 @@
 use std::time::Instant;
 
 use holdfast_storage::evict::{EvictionPolicy, NoVictim};
+use holdfast_tier::Conditions;
 
 use super::Engine;
 use crate::execute::Freed;
@@ -28,6 +29,8 @@ pub(crate) enum EvictionOutcome {
     Proceed,
     /// Eviction ran out of time, and memory use is still over `maxmemory`.
     Unfinished,
+    /// Memory use is over `maxmemory`, and values are moving to disk. No key is evicted.
+    Cooling,
     /// Memory use is over `maxmemory`, and no key can be evicted.
     OutOfMemory,
 }
@@ -70,8 +73,23 @@ impl Engine {
         memory::used() > maxmemory && self.counted_bytes() > maxmemory
     }
 
+    /// Like [`Self::is_over`], but returns `false` if values can move to disk.
+    pub fn lacks_room(&self, maxmemory: u64) -> bool {
+        !self.cold.can_make_room() && self.is_over(maxmemory)
+    }
+
+    /// Returns `true` if memory is full while values move to disk. This also applies to replicas and loads.
+    pub(crate) fn must_wait_for_cooling(&self, w: &mut Worker) -> bool {
+        memory::publish();
+        let maxmemory = w.settings.maxmemory;
+        maxmemory > 0
+            && self.cold.can_make_room()
+            && !w.headroom.remains(maxmemory)
+            && self.measure_headroom(w) < 0
+    }
+
     /// Returns the bytes that count toward `maxmemory`.
-    fn counted_bytes(&self) -> u64 {
+    pub(crate) fn counted_bytes(&self) -> u64 {
         let pending_free_bytes = self.pending_free_bytes();
         // Other threads can change the exempt bytes at any time, so sample them both before and after `used`. Take the
         // larger sample, because subtracting too little would evict keys needlessly.
@@ -86,7 +104,11 @@ impl Engine {
         let maxmemory = w.settings.maxmemory;
         // Read the growth first. Anything that is allocated meanwhile then counts twice rather than not at all.
         let growth = memory::growth();
-        let headroom = i64::try_from(maxmemory).unwrap_or(i64::MAX) - self.counted_bytes() as i64;
+        let counted_bytes = self.counted_bytes();
+        if self.cold.can_make_room() && Conditions::is_short_of_memory(counted_bytes, maxmemory) {
+            self.cold.wake_cooler();
+        }
+        let headroom = i64::try_from(maxmemory).unwrap_or(i64::MAX) - counted_bytes as i64;
         w.headroom.maxmemory = maxmemory;
         // A measurement is too low while a large value is being freed, so rely on it only for a little growth.
         w.headroom.max_growth = growth + headroom.min(2 * self.max_slack_bytes());
@@ -114,15 +136,21 @@ impl Engine {
     /// - The old values of a snapshot. An evicted key becomes one, so eviction would otherwise free nothing.
     /// - Memory that has its own budget, and is held under a [`memory::MemoryCharge`].
     /// - The buffers of clients, and the tracking table. Both have limits of their own.
+    /// - The buffers and statistics of each thread, so that the number of threads does not decide how many keys fit.
     ///
     /// [ADR 0030]: ../../../../docs/internals/adr/0030-memory-accounting.md
     pub fn uncounted_bytes(&self) -> u64 {
         self.pending_free_bytes() + self.exempt_bytes()
     }
 
+    /// Returns the part of [`Self::uncounted_bytes`] that the threads keep for their buffers and statistics.
+    pub fn thread_bytes(&self) -> u64 {
+        holdfast_base_threads::budget::charged_for_threads() + self.log.staging_bytes()
+    }
+
     /// Returns the bytes that have a budget of their own.
     fn exempt_bytes(&self) -> u64 {
-        memory::charged() + memory::client_buffers() + self.tracking.bytes() as u64
+        memory::charged() + memory::client_buffers() + self.tracking.bytes() as u64 + self.log.staging_bytes()
     }
 
     /// Returns the budget of the script cache, and that of the tracking table, in bytes.
@@ -175,6 +203,9 @@ impl Engine {
         let headroom = self.measure_headroom(w);
         if headroom >= 0 {
             return EvictionOutcome::Proceed;
+        }
+        if self.cold.can_make_room() {
+            return EvictionOutcome::Cooling;
         }
         let outcome = if w.settings.policy == EvictionPolicy::NoEviction || w.settings.import_mode {
             EvictionOutcome::OutOfMemory

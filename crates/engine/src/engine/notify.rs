@@ -61,11 +61,11 @@ impl Engine {
             let (db, name) = (db.as_bytes(), event.1.as_bytes());
             if flags & events::KEYSPACE != 0 {
                 self.pubsub
-                    .publish(&[b"__keyspace@", db, b"__:", key].concat(), name);
+                    .publish_event(&[b"__keyspace@", db, b"__:", key].concat(), name);
             }
             if flags & events::KEYEVENT != 0 {
                 self.pubsub
-                    .publish(&[b"__keyevent@", db, b"__:", name].concat(), key);
+                    .publish_event(&[b"__keyevent@", db, b"__:", name].concat(), key);
             }
             if !subkeys.is_empty() {
                 self.publish_subkeys(key_event);
@@ -91,22 +91,23 @@ impl Engine {
         let pair = |left: &[u8], right: &[u8]| [left, right].join(&b'|');
         if flags & events::SUBKEYSPACE != 0 {
             self.pubsub
-                .publish(&channel("subkeyspace", key), &pair(name, &fields));
+                .publish_event(&channel("subkeyspace", key), &pair(name, &fields));
         }
         if flags & events::SUBKEYEVENT != 0 {
             let message = pair(&length_prefixed(key), &fields);
-            self.pubsub.publish(&channel("subkeyevent", name), &message);
+            self.pubsub.publish_event(&channel("subkeyevent", name), &message);
         }
         // Skip keys that contain a newline, because the channel name uses a newline to separate the key from the field.
         if flags & events::SUBKEYSPACE_ITEM != 0 && !key.contains(&b'\n') {
             let prefix = channel("subkeyspaceitem", key);
             for field in subkeys {
-                self.pubsub.publish(&[&prefix[..], field].join(&b'\n'), name);
+                self.pubsub
+                    .publish_event(&[&prefix[..], field].join(&b'\n'), name);
             }
         }
         if flags & events::SUBKEYSPACE_EVENT != 0 {
             self.pubsub
-                .publish(&channel("subkeyspaceevent", &pair(name, key)), &fields);
+                .publish_event(&channel("subkeyspaceevent", &pair(name, key)), &fields);
         }
     }
 }

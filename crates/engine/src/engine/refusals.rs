@@ -45,6 +45,8 @@ mod refuse {
     pub const DATA_LOST: u16 = 128;
     /// A restore is running or was interrupted.
     pub const RESTORING: u16 = 256;
+    /// [`TOO_FEW_IN_SYNC`] is recent, so the writes of the standalone port wait instead.
+    pub const AWAITS_IN_SYNC: u16 = 512;
 }
 
 /// The name of the function library that marks a restore as incomplete.
@@ -104,6 +106,7 @@ impl Engine {
 
     /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
+        self.receipts.reset(self.steady_ms());
         self.set_refusal(refuse::LOADING, on);
     }
 
@@ -129,9 +132,22 @@ impl Engine {
         self.set_refusal(refuse::TOO_FEW_REPLICAS, on);
     }
 
-    /// Sets whether writes are refused because there are too few in-sync replicas.
-    pub fn set_too_few_in_sync(&self, on: bool) {
+    /// Sets whether writes are refused because there are too few in-sync replicas. The writes of the standalone port wait
+    /// instead, unless that outage `is_long`.
+    pub fn set_too_few_in_sync(&self, on: bool, is_long: bool) {
+        // In this order, a write that should wait is never refused between two steps.
+        if on {
+            self.set_refusal(refuse::AWAITS_IN_SYNC, !is_long);
+        }
         self.set_refusal(refuse::TOO_FEW_IN_SYNC, on);
+        if !on {
+            self.set_refusal(refuse::AWAITS_IN_SYNC, false);
+        }
+    }
+
+    /// Returns `true` if the writes of the standalone port wait for more in-sync replicas.
+    pub(crate) fn awaits_in_sync_replicas(&self) -> bool {
+        self.refusals.bits.load(Ordering::Relaxed) & refuse::AWAITS_IN_SYNC != 0
     }
 
     /// Returns the error reply for writes if there are too few replicas.

@@ -58,10 +58,11 @@ impl Engine {
             command_memory_bytes: self.command_memory_limit(),
             lfu: self.policy().is_lfu(),
             lfu_decay_minutes: config.lfu_decay_minutes(),
-            rdb_compression: config.rdbcompression(),
+            rdb_compression: config.rdbcompression().compresses_strings(),
             rdb_dialect: config.rdb_dialect().into(),
             skip_checksum: self.debug.skip_checksum.load(Ordering::Relaxed),
             cluster: config.cluster_enabled(),
+            scan_last_slot: None,
             forced_style: match config.module_compatibility() {
                 ModuleCompatibility::Auto => None,
                 ModuleCompatibility::Redis => Some(ModuleStyle::Redis),
@@ -111,6 +112,7 @@ impl Engine {
             ahead_ms: w.settings.access.ahead_ms,
             ..self.access_policy()
         };
+        w.settings.cools_after_every_command = config.cool_after_every_command();
         w.settings.tracking_max_keys = config.tracking_table_max_keys();
         self.update_budgets();
         w.settings.import_mode = config.import_mode();

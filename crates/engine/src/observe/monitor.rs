@@ -72,7 +72,10 @@ impl Monitors {
             origin(source)
         );
         let line = [head.as_bytes(), &text].concat();
-        for client in clients.values() {
+        for client in clients
+            .values()
+            .filter(|client| !client.has_flag(flag::NO_LOCAL_EVENTS))
+        {
             client.send(&line);
         }
     }

@@ -59,6 +59,7 @@ impl ClientNetwork {
 /// neither gives an address that other hosts can use. A peer then learns the address when it first meets this node.
 pub fn own(config: &Config) -> Endpoint {
     let port = |announced: u16, real: u16| if announced == 0 { real } else { announced };
+    let optional_port = |announced: u16, real: u16| if real == 0 { 0 } else { port(announced, real) };
     // A character takes up to four bytes.
     let name = |text: &str| {
         text.chars()
@@ -84,6 +85,19 @@ pub fn own(config: &Config) -> Endpoint {
         client_ipv6: config.cluster_announce_client_ipv6().parse().ok(),
         client_port: config.cluster_announce_client_port(),
         client_tls_port: config.cluster_announce_client_tls_port(),
+        standalone_port: optional_port(
+            config.cluster_announce_standalone_port(),
+            config.standalone_port(),
+        ),
+        standalone_tls_port: optional_port(
+            config.cluster_announce_standalone_tls_port(),
+            config.standalone_tls_port(),
+        ),
+        sentinel_port: optional_port(config.cluster_announce_sentinel_port(), config.sentinel_port()),
+        sentinel_tls_port: optional_port(
+            config.cluster_announce_sentinel_tls_port(),
+            config.sentinel_tls_port(),
+        ),
         placement: Placement {
             zone: name(&String::from_utf8_lossy(&config.availability_zone())),
             host_id: name(&config.cluster_host_id()),

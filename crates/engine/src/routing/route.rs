@@ -127,6 +127,10 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
+    /// True if the keys may be in several slots. One node group must then own all slots.
+    pub may_cross_slots: bool,
+    /// True if the keys are in several slots.
+    pub crosses_slots: bool,
 }
 
 impl<'v, 'k> Routing<'v, 'k> {
@@ -144,6 +148,8 @@ impl<'v, 'k> Routing<'v, 'k> {
             migrate: false,
             pubsub: true,
             cursor: false,
+            may_cross_slots: false,
+            crosses_slots: false,
         }
     }
 
@@ -173,8 +179,12 @@ impl<'v, 'k> Routing<'v, 'k> {
                 self.slot = Some((slot, route));
                 route
             }
-            Some((first, _)) if first != slot => return Err(Redirect::CrossSlot),
-            Some((_, route)) => route,
+            Some((first, route)) if first == slot => route,
+            Some((_, route)) if self.may_cross_slots => {
+                self.crosses_slots = true;
+                route
+            }
+            Some(_) => return Err(Redirect::CrossSlot),
         };
         // As in Redis, an unassigned slot is not served, even by a node that is importing it.
         if matches!(route, Route::Unassigned { .. }) {
@@ -243,7 +253,7 @@ impl<'v, 'k> Routing<'v, 'k> {
         }
         match route {
             Route::Mine { .. } if self.view.is_primary() => {
-                if self.view.holds && self.view.held.contains(slot) {
+                if self.view.holds && (self.may_cross_slots || self.view.held.contains(slot)) {
                     // Wait, because the slot's previous owner may not have stopped serving it yet.
                     return Err(Redirect::Wait);
                 }

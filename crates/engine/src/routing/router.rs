@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster_state::state::ViewReader;
+use holdfast_cluster_state::state::{View, ViewReader};
 
 use super::SlotRouting;
 
@@ -27,6 +27,12 @@ impl Router {
             open: false,
             is_admitted: false,
         }
+    }
+
+    /// Returns the current view.
+    #[inline]
+    pub fn view(&mut self) -> &Arc<View> {
+        self.reader.view()
     }
 
     /// Returns `true` if the cluster state has not changed since the last routing decision.

@@ -18,9 +18,11 @@ use super::busy::{RunningScript, ScriptKind};
 use crate::admission::slots;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
 use crate::client::flag;
+use crate::cold::command::read_values;
 use crate::execute::{self, Caller};
 use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
 use crate::session::Session;
+use crate::wait::Wait;
 use crate::worker::Worker;
 use crate::{acl, locking};
 
@@ -83,6 +85,8 @@ pub(super) struct ScriptEffects {
     pub(super) used_undeclared_key: bool,
     /// True if the script was aborted and must run again.
     pub(super) must_restart: bool,
+    /// Set if the script was aborted and must run again after this wait.
+    pub(super) wait: Option<Wait>,
 }
 
 /// The reason why a command called by a script is not executed.
@@ -121,10 +125,14 @@ impl ScriptHost<'_, '_> {
             Run::Data(handler) => {
                 let known = self.ensure_locked(entry, &frame)?;
                 self.admit_locked(entry, &frame)?;
+                if self.w.engine.cold.tier.has_disk() {
+                    self.restart_if_on_disk(entry, frame)?;
+                }
                 self.note_write(entry)?;
                 let caller = Caller {
                     db: self.session.db,
                     may_block: false,
+                    may_wait_for_disk: false,
                     no_touch: self.session.client.has_flag(flag::NO_TOUCH),
                     known: known.as_slice(),
                 };
@@ -148,6 +156,21 @@ impl ScriptHost<'_, '_> {
             Run::Container => return Err("ERR Unknown Redis command called from script".into()),
         }
         self.session.client.count_command();
+        Ok(())
+    }
+
+    /// Stops a script that has had no effects yet if a command needs a value from disk. It runs again after the read.
+    #[cold]
+    fn restart_if_on_disk(&mut self, entry: &'static CommandEntry, frame: Frame<'_>) -> Result<(), Refusal> {
+        let may_restart = !self.state.wrote && !self.seen.has_output && !self.state.in_exec;
+        if may_restart
+            && self.session.may_wait_for_disk()
+            && let Err(Denial::Wait(wait)) =
+                read_values(self.session, self.w, [(entry, frame)].into_iter(), self.locked)
+        {
+            self.seen.wait = Some(wait);
+            return Err(Refusal::Stop);
+        }
         Ok(())
     }
 

@@ -160,14 +160,14 @@ pub fn run(
         call.session.select(db);
         (result, seen, wrote)
     };
-    let result = match call.locked.take() {
+    let outcome = match call.locked.take() {
         Some(locked) => {
             let (result, seen, _) = once(call, prepare(), locked, UndeclaredKeys::Nothing);
             if result.is_ok() || seen.used_undeclared_key {
                 job.learned.note(!seen.used_undeclared_key);
             }
             call.locked = Some(locked);
-            result
+            Outcome::Returned(result)
         }
         None => loop {
             let arguments = prepare();
@@ -201,8 +201,9 @@ pub fn run(
             ) {
                 Ok(()) => {}
                 Err(denial) => {
-                    return denial
-                        .wait(&call.w.engine)
+                    return call
+                        .session
+                        .wait_after(&denial)
                         .map(Flow::Wait)
                         .ok_or_else(|| refused(denial));
                 }
@@ -213,6 +214,12 @@ pub fn run(
             call.w.read_clocks();
             let change = Change::begin(call.w, ChangeKind::Transaction);
             let (result, seen, wrote) = once(call, arguments, &mut locked, beyond);
+            let has_succeeded = result.is_ok();
+            // A receipt is logged with the writes, and contains the reply. Other replies are written without the locks.
+            let outcome = match wrote && call.w.command.issuer.receipt.is_some() {
+                true => Outcome::Answered(answer_now(call, vm, job, result, limit)),
+                false => Outcome::Returned(result),
+            };
             change.commit(call.w, &mut locked);
             let has_keys = wrote || !keys.is_empty();
             let confirmed = match has_keys {
@@ -226,25 +233,49 @@ pub fn run(
                 false => Ok(()),
             };
             drop(locked);
-            if seen.used_undeclared_key || job.learned.is_unknown() && result.is_ok() {
+            if seen.used_undeclared_key || job.learned.is_unknown() && has_succeeded {
                 job.learned.note(!seen.used_undeclared_key);
             }
             confirmed.map_err(refused)?;
-            if !seen.must_restart {
-                break result;
+            if let Some(wait) = seen.wait {
+                break Outcome::Answered(Ok(Flow::Wait(wait)));
             }
-            drop(result);
+            if !seen.must_restart {
+                break outcome;
+            }
+            drop(outcome);
             vm.collect_large_garbage();
         },
     };
-    let answered = answer(call, local, job, result, limit);
+    let answered = match outcome {
+        Outcome::Returned(result) => answer(call, vm, job, result, limit),
+        Outcome::Answered(answered) => answered,
+    };
     engine.scripts.busy.end_silent(call.w.id);
     answered
 }
 
+/// A script that has ended.
+enum Outcome {
+    Returned(Result<ScriptReturn, ScriptError>),
+    Answered(ServerResult),
+}
+
+/// Like [`answer`], but also writes an error to the reply buffer. The session later replaces it with the same text.
+#[cold]
+fn answer_now(
+    call: &mut ServerRequest<'_, '_>,
+    vm: &Vm,
+    job: &ScriptJob<'_>,
+    result: Result<ScriptReturn, ScriptError>,
+    limit: usize,
+) -> ServerResult {
+    answer(call, vm, job, result, limit).inspect_err(|error| call.w.reply.error_bytes(error.0.as_bytes()))
+}
+
 fn answer(
     call: &mut ServerRequest<'_, '_>,
-    local: &Local,
+    vm: &Vm,
     job: &ScriptJob<'_>,
     result: Result<ScriptReturn, ScriptError>,
     limit: usize,
@@ -254,15 +285,13 @@ fn answer(
             let most = call.session.engine.reply_limit(&call.session.client).min(limit);
             let w = &mut *call.w;
             let mut failed = false;
-            local
-                .vm
-                .write(answer, &mut w.reply, most, &mut |text, is_counted| {
-                    failed = true;
-                    if !is_counted {
-                        w.counters.errors += 1;
-                        w.engine.stats.note_error(w.id, text);
-                    }
-                });
+            vm.write(answer, &mut w.reply, most, &mut |text, is_counted| {
+                failed = true;
+                if !is_counted {
+                    w.counters.errors += 1;
+                    w.engine.stats.note_error(w.id, text);
+                }
+            });
             if failed {
                 w.engine.stats.command(w.id, call.entry.id).fail();
             }

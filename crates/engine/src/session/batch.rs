@@ -10,7 +10,9 @@ use holdfast_storage::keyspace::{HashedKey, Keyspace};
 use smallvec::SmallVec;
 
 use super::{Flow, Plan, Session};
+use crate::Engine;
 use crate::registry::{CommandEntry, KeyPlan, Registry};
+use crate::wait::WaitReason;
 use crate::worker::Worker;
 
 /// Maximum number of pipelined commands that are decoded and prefetched ahead of execution.
@@ -70,7 +72,8 @@ impl Session {
             prefetch_elements(keyspace, self.db, &commands, keys);
         }
         w.meter.skip();
-        for command in &commands {
+        let mut later = commands.iter();
+        while let Some(command) = later.next() {
             *input = &whole[command.end..];
             let plan = Plan {
                 engine,
@@ -79,6 +82,9 @@ impl Session {
                 keys: &keys[command.keys.clone()],
             };
             if let Some(flow) = self.execute_planned(&plan, w) {
+                if matches!(*flow, Flow::Wait(wait) if wait.reason == WaitReason::Disk) {
+                    self.read_ahead(engine, later.as_slice());
+                }
                 return *flow;
             }
             if w.reply.len() > reply_budget {
@@ -86,6 +92,15 @@ impl Session {
             }
         }
         Flow::Continue
+    }
+
+    /// Starts to read the values of the commands behind one that waits for the disk.
+    #[cold]
+    fn read_ahead(&mut self, engine: &Engine, later: &[BatchedCommand<'_>]) {
+        let commands = later
+            .iter()
+            .filter_map(|command| Some((command.found?, command.frame)));
+        self.reads.read_ahead(engine, self.db, commands);
     }
 
     /// Executes one command, or queues it inside MULTI.

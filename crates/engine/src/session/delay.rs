@@ -33,7 +33,10 @@ impl Session {
     /// Returns `true` if the waiting command should run again now. Otherwise the task is woken when it should.
     pub fn poll_retry(&mut self, cx: &mut Context<'_>) -> bool {
         let place = self.delayed.as_mut().and_then(|delayed| delayed.place.as_mut());
-        place.is_none_or(|(_, subscription)| subscription.poll_changed(cx).is_ready())
+        place.is_none_or(|(reason, subscription)| match *reason == WaitReason::Disk {
+            true => self.reads.poll_finished(cx),
+            false => subscription.poll_changed(cx).is_ready(),
+        })
     }
 
     /// Runs the waiting command again. `has_timed_out` is true if the timeout of its wait has passed.
@@ -61,6 +64,7 @@ impl Session {
         };
         self.client.set_flag(ended_flags, false);
         self.delayed = None;
+        self.reads.end_command();
         flow
     }
 

@@ -64,8 +64,12 @@ impl Session {
     }
 
     #[cold]
-    fn reject_unknown(&mut self, frame: &Frame<'_>, w: &mut Worker) -> Flow {
-        let text = match Registry::get().resolve(frame) {
+    pub(super) fn reject_unknown(&mut self, frame: &Frame<'_>, w: &mut Worker) -> Flow {
+        let found = match self.is_sentinel {
+            true => Registry::get().resolve_for_sentinel(frame),
+            false => Registry::get().resolve(frame),
+        };
+        let text = match found {
             Err(LookupError::UnknownSub(container)) => {
                 unknown_subcommand(container, frame.get(1).unwrap_or_default())
             }
@@ -115,6 +119,9 @@ impl Session {
     /// Redirects the client or makes it wait. Redirecting an EXEC discards the queued commands, because the whole
     /// transaction must run on the other node.
     fn redirect(&mut self, entry: &CommandEntry, w: &mut Worker, redirect: &route::Redirect) -> Flow {
+        if let Some(wait) = self.leave_to_relay(redirect) {
+            return Flow::Wait(wait);
+        }
         let wait = match redirect {
             route::Redirect::Wait => Some(slots::wait_for_cluster(&self.engine)),
             route::Redirect::Moved(slot, _) if slots::is_migrating_here(w, *slot) || slots::is_behind(w) => {

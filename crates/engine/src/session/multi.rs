@@ -59,10 +59,15 @@ impl Session {
 
     /// Leaves MULTI without executing.
     pub fn discard(&mut self) {
+        self.clear_queue();
+        self.unwatch();
+    }
+
+    /// Leaves MULTI, but keeps watching the keys.
+    pub fn clear_queue(&mut self) {
         self.multi = None;
         self.client.multi.store(-1, Ordering::Relaxed);
         self.client.multi_mem.store(0, Ordering::Relaxed);
         self.client.set_flag(flag::MULTI, false);
-        self.unwatch();
     }
 }

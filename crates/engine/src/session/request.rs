@@ -138,6 +138,12 @@ impl ServerError {
     }
 }
 
+impl From<holdfast_storage::cold::ColdError> for ServerError {
+    fn from(e: holdfast_storage::cold::ColdError) -> Self {
+        Self(e.to_string())
+    }
+}
+
 impl From<CmdError> for ServerError {
     fn from(e: CmdError) -> Self {
         Self(e.to_string())

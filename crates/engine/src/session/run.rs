@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::ctx::{Handler, KeyWait};
+use holdfast_commands::ctx::Handler;
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{ProtocolError, ReplyMark};
 use holdfast_storage::keyspace::Locked;
@@ -18,7 +18,7 @@ use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
 use crate::execute::record::{self, CommandEnd};
-use crate::execute::{self, Caller};
+use crate::execute::{self, Caller, Suspension};
 use crate::locking::{self, LockFailure};
 use crate::observe;
 use crate::registry::{CommandEntry, KeyPlan, Run};
@@ -57,7 +57,9 @@ impl Session {
                         if matches!(error, ProtocolError::QueryBufferLimit) {
                             w.counters.query_limit_disconnections += 1;
                         }
+                        let start = w.reply.mark();
                         error.write_reply(&mut w.reply);
+                        self.with_relay(|relay, _| relay.keep_order(w, start));
                         break Flow::Close;
                     }
                 }
@@ -69,6 +71,9 @@ impl Session {
                 other => break other,
             }
         };
+        if !matches!(flow, Flow::Wait(_)) {
+            self.reads.clear();
+        }
         self.decoder = decoder;
         w.scratch = scratch;
         self.client
@@ -80,6 +85,9 @@ impl Session {
     /// Executes a command, and applies the connection's modes, such as CLIENT REPLY.
     #[inline(always)]
     pub(super) fn execute_planned(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        if self.relay.is_some() {
+            return self.pass_to_relay(plan, w);
+        }
         let mark = w.reply.mark();
         w.command.issuer.client_id = self.client.id;
         self.note_tracker(w);
@@ -106,7 +114,12 @@ impl Session {
     /// Clears ASKING and CLIENT CACHING, which last for only one command or transaction. `asked` and `tracked` are the
     /// values of `asking` and `tracks` before the command.
     #[cold]
-    fn end_single_command_modes(&mut self, command: Option<&CommandEntry>, asked: bool, tracked: bool) {
+    pub(super) fn end_single_command_modes(
+        &mut self,
+        command: Option<&CommandEntry>,
+        asked: bool,
+        tracked: bool,
+    ) {
         let is = |flag| command.is_some_and(|entry| entry.is(flag));
         if asked && self.multi.is_none() {
             self.asking &= is(Flags::KEEPS_ASKING);
@@ -118,7 +131,7 @@ impl Session {
 
     /// Discards the reply that starts at `mark` if CLIENT REPLY has turned replies off.
     #[cold]
-    fn apply_reply_mode(&mut self, mark: ReplyMark, w: &mut Worker) {
+    pub(super) fn apply_reply_mode(&mut self, mark: ReplyMark, w: &mut Worker) {
         if self.replies != Replies::On {
             w.reply.truncate_to(mark);
             self.replies = match self.replies {
@@ -267,12 +280,15 @@ impl Session {
             let caller = Caller {
                 db: self.db,
                 may_block: true,
+                may_wait_for_disk: self.may_wait_for_disk(),
                 no_touch: self.client.has_flag(flag::NO_TOUCH),
                 known: keys,
             };
             let mark = w.reply.mark();
             match execute::run_locked(w, &caller, entry, handler, args, &mut locked) {
-                Some(wait) => self.block(entry, args, &wait, &mut locked, w).into_interruption(),
+                Some(reason) => self
+                    .suspend(entry, args, *reason, &mut locked, w)
+                    .into_interruption(),
                 None => {
                     // Check that this node is still the primary. A blocked command is checked when it is served.
                     if w.router.is_some() && !entry.spec.keys.is_empty() {
@@ -286,16 +302,20 @@ impl Session {
         interruption
     }
 
-    /// Adds the client to the wait queues of its keys.
+    /// Adds the client to the wait queues of its keys, or makes it wait for the disk.
     #[cold]
-    fn block(
-        &self,
+    fn suspend(
+        &mut self,
         entry: &'static CommandEntry,
         args: Args<'_>,
-        wait: &KeyWait,
+        reason: Suspension,
         locked: &mut Locked<'_>,
         w: &Worker,
     ) -> Flow {
+        let wait = &match reason {
+            Suspension::Keys(wait) => wait,
+            Suspension::Disk(reads) => return Flow::Wait(self.wait_for_disk(reads)),
+        };
         let blocked = Blocked {
             entry,
             args,
@@ -304,6 +324,7 @@ impl Session {
             muted: self.replies != Replies::On,
             wait,
             steady_ms: w.steady_ms,
+            receipt: w.command.issuer.receipt.as_ref(),
         };
         let waiter = self.engine.blocking.enter(locked, &self.client, &blocked);
         Flow::Blocked(BlockedCommand {
@@ -316,11 +337,16 @@ impl Session {
     /// to make room for the command. If the client tracks those keys, it must receive their invalidation messages
     /// before the command's reply.
     fn deliver_mail_early(&mut self, w: &mut Worker) {
-        if self.replies == Replies::On && self.client.has_mail() {
+        if self.may_insert_mail() {
             let mut mail = Vec::new();
             *self.early_mail.get_or_insert(false) |= self.client.take_mail(&mut mail);
             w.reply.raw(&mail);
         }
+    }
+
+    /// Returns `true` if the mailbox has messages that may be inserted into the running command's reply.
+    pub fn may_insert_mail(&self) -> bool {
+        self.client.has_mail() && self.replies == Replies::On && !self.client.has_flag(flag::GUEST)
     }
 
     /// Locks a command's keys. On failure, returns a `Flow` that tells the connection what to do next.

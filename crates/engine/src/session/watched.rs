@@ -69,7 +69,7 @@ impl Session {
 
     /// Stops watching all keys. The caller must hold no locks.
     pub fn unwatch(&mut self) {
-        let Watching { keys, dirty } = std::mem::take(&mut self.watching);
+        let Watching { keys, dirty, .. } = std::mem::take(&mut self.watching);
         if let Some(dirty) = dirty {
             *self.client.watch_flag.lock() = None;
             let mut left = Vec::new();

@@ -213,6 +213,7 @@ impl SnapshotSink for Commands {
                 }
                 self.close();
             }
+            ValueRef::Cold(cold) => cold.unexpected(),
             ValueRef::Zset(zset) => {
                 self.open(meta, b"ZADD");
                 zset.iter()

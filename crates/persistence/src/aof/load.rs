@@ -15,6 +15,7 @@ use holdfast_engine::rows::RowOwner;
 use holdfast_persistence_files::aof::{
     AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending,
 };
+use holdfast_rdb::file::{MAGIC_BYTES, is_snapshot};
 use holdfast_replication_log::{LogPosition, ReplId};
 use holdfast_resp::Frame;
 use holdfast_storage::effects::Effects;
@@ -29,10 +30,6 @@ use crate::{Persistence, saving};
 
 /// Size of the read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 1 << 20;
-/// Magic bytes at the start of an RDB file.
-const RDB_MAGICS: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
-/// Length of the longest RDB magic, in bytes.
-const MAX_MAGIC_BYTES: u64 = 6;
 
 /// The reason why the data could not be loaded at startup. The server then exits. A failed load leaves the files
 /// unchanged, except that it may have truncated an incomplete write at the end of the AOF.
@@ -344,7 +341,7 @@ impl Loader<'_, '_> {
     fn load_part(&mut self, dir: &AofDir, path: &Path, kind: PartKind) -> Result<(), StartError> {
         let mut file = dir.fs().open(path).map_err(|e| io_error(path, e))?;
         let mut beginning = Vec::new();
-        let read = file.by_ref().take(MAX_MAGIC_BYTES).read_to_end(&mut beginning);
+        let read = file.by_ref().take(MAGIC_BYTES).read_to_end(&mut beginning);
         match read {
             Ok(_) => {}
             // The file was cut short right after it was created, and contains no complete command.
@@ -353,7 +350,7 @@ impl Loader<'_, '_> {
             }
             Err(error) => return Err(io_error(path, error)),
         }
-        let is_rdb = RDB_MAGICS.iter().any(|magic| beginning.starts_with(magic));
+        let is_rdb = is_snapshot(&beginning);
         let whole = Cursor::new(beginning).chain(file);
         if !is_rdb {
             return self.load_commands(path, whole, 0);
@@ -435,7 +432,12 @@ impl Loader<'_, '_> {
         self.load_delay.key(self.progress);
         match applied {
             Ok(()) => Ok(()),
-            Err(error @ (ApplyError::Unknown(_) | ApplyError::TooLong | ApplyError::Stopped)) => Err(error),
+            Err(
+                error @ (ApplyError::Unknown(_)
+                | ApplyError::TooLong
+                | ApplyError::Stopped
+                | ApplyError::Unreadable(_)),
+            ) => Err(error),
             Err(error @ ApplyError::Failed { .. }) => {
                 self.failed += 1;
                 if self.failed <= MAX_LOGGED_FAILURES {

@@ -21,13 +21,16 @@ use parking_lot::Mutex;
 
 use super::{Aof, AofState, Rotation};
 use crate::Persistence;
-use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, QueuePosition, SnapshotPoint};
+use crate::snapshots::{
+    self, Audience, Claim, HeaderOptions, Progress, Purpose, QueuePosition, SnapshotPoint,
+};
 
 /// Snapshot options for an AOF base.
 const BASE: HeaderOptions = HeaderOptions {
     aof_base: true,
     content: SnapshotContent::All,
     place: None,
+    audience: Audience::File,
 };
 /// After this many consecutive failures, further automatic rewrites are delayed.
 const FAILURES_BEFORE_BACKOFF: u64 = 3;

@@ -52,7 +52,8 @@ impl<R> MemoryGuard<R> {
 
 impl<R: Read> Read for MemoryGuard<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.unchecked_bytes >= CHECK_INTERVAL_BYTES {
+        // An empty read announces a piece of decompressed data.
+        if buf.is_empty() || self.unchecked_bytes >= CHECK_INTERVAL_BYTES {
             if self.is_full() {
                 let limit_bytes = self.limit_bytes;
                 return Err(io::Error::other(*self.exceeded.insert(TooLarge { limit_bytes })));

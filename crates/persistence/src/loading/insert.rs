@@ -2,14 +2,17 @@
 //!
 //! Must not know: threads, where the keys come from.
 
+use holdfast_engine::cold::LoadCooler;
 use holdfast_rdb::file::{FileError, RdbRecord};
 use holdfast_replication_log as replication;
 use holdfast_resp::encode_command;
 use holdfast_storage::access;
 use holdfast_storage::data::{Data, NewValue};
 use holdfast_storage::effects::Effects;
+use holdfast_storage::encoding::entry::MAX_EMBSTR_BYTES;
 use holdfast_storage::keyspace::{HashedKey, Keyspace, Locked};
 use holdfast_storage::user_data;
+use holdfast_storage::value::{Value, ValueRef};
 use rand::rngs::SmallRng;
 
 use super::stream::{LoadOptions, Loaded};
@@ -71,6 +74,7 @@ pub(super) struct Inserter<'o, 'k> {
     options: &'o LoadOptions,
     target: &'k Keyspace,
     rng: SmallRng,
+    cooler: Option<LoadCooler>,
     pub(super) counts: LoadCounts,
     /// Whether a DEL is written to the replication log for each skipped key.
     pub(super) logs: bool,
@@ -82,6 +86,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
             options,
             target,
             rng: rand::make_rng(),
+            cooler: options.cooler.clone(),
             counts: LoadCounts::default(),
             logs: false,
         }
@@ -141,6 +146,14 @@ impl<'o, 'k> Inserter<'o, 'k> {
         } else {
             key.idle_s.map(|idle| access::lru_clock_idle(access_ms, idle))
         };
+        let cold = self.cooler.as_mut().and_then(|cooler| match &value {
+            NewValue::Text(bytes) => {
+                let raw = bytes.len() > MAX_EMBSTR_BYTES;
+                cooler.cool(key.name, ValueRef::Str { bytes, raw })
+            }
+            NewValue::Value(value) => cooler.cool(key.name, value.as_ref()),
+        });
+        let value = cold.map_or(value, |cold| NewValue::Value(Value::Cold(cold)));
         let hash = self.target.hash(key.name);
         let (mut own, held);
         let locked = match place {

@@ -12,6 +12,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_engine::cold::LoadCooler;
 use holdfast_engine::definitions::{DEFINITIONS_AUX_FIELD, GRAPH_AUX_FIELD};
 use holdfast_engine::{Engine, memory};
 use holdfast_rdb::EncodingLimits;
@@ -66,11 +67,13 @@ pub struct LoadOptions {
     pub threads: usize,
     /// The memory that the process may use, in bytes. [`load_stream`] fails shortly before it is used up.
     pub memory_limit: u64,
+    /// Makes values cold when memory is short.
+    pub cooler: Option<LoadCooler>,
 }
 
 impl LoadOptions {
     /// Returns options for loading into an empty keyspace, based on the server's configuration.
-    pub fn new(engine: &Engine) -> Self {
+    pub fn new(engine: &Arc<Engine>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             limits: engine.limits().rdb(),
@@ -82,6 +85,7 @@ impl LoadOptions {
             now_ms: engine.now_ms(),
             threads: cores.min(MAX_THREADS),
             memory_limit: memory::process_limit(),
+            cooler: LoadCooler::new(engine),
         }
     }
 }
@@ -95,7 +99,7 @@ pub struct Loaded {
     pub expired: u64,
     /// Number of keys skipped because their collections were empty.
     pub empty: u64,
-    /// Size of the RDB, in bytes.
+    /// Size of the RDB as it is stored, in bytes.
     pub bytes: u64,
     /// The function libraries, which the caller must install.
     pub functions: Vec<Vec<u8>>,
@@ -205,7 +209,7 @@ pub fn load_locked(
         (Loaded::default(), ProgressLogger::new(), LoadDelay::default());
     let mut inserter = Inserter::new(options, locked.keyspace());
     while let Some(item) = file.next_item()? {
-        progress.note_bytes(file.offset());
+        progress.note_bytes(file.stored_offset());
         if progress.is_cancelled() {
             return Err(LoadError::Cancelled);
         }
@@ -219,7 +223,7 @@ pub fn load_locked(
         }
         progress_logger.log_if_due(progress);
     }
-    loaded.bytes = file.offset();
+    loaded.bytes = file.stored_offset();
     loaded.rest = file.into_rest().0;
     inserter.counts.add_to(&mut loaded);
     Ok(loaded)
@@ -255,7 +259,7 @@ fn read_all<R: Read>(
         let slowed = is_key && load_delay.key(progress);
         let over = slowed || !matches!(step, Ok(Raw::Kept | Raw::Item(_)));
         if over || batch.bytes() >= BATCH_BYTES || batch.len() >= BATCH_KEYS {
-            progress.note_bytes(file.offset());
+            progress.note_bytes(file.stored_offset());
             progress_logger.log_if_due(progress);
             if !std::mem::replace(&mut has_keys, true) {
                 shared.begin_log(loaded);
@@ -287,7 +291,7 @@ fn read_all<R: Read>(
                 }
                 progress.add_keys(1);
                 // Update the progress after each large value. For small values, it is updated once per batch.
-                progress.note_bytes(file.offset());
+                progress.note_bytes(file.stored_offset());
                 progress_logger.log_if_due(progress);
                 if progress.is_cancelled() {
                     return Err(LoadError::Cancelled);
@@ -295,7 +299,7 @@ fn read_all<R: Read>(
             }
             Ok(Raw::Item(other)) => note(other, loaded, options, progress),
             Ok(Raw::End) => {
-                loaded.bytes = file.offset();
+                loaded.bytes = file.stored_offset();
                 loaded.rest = file.into_rest().0;
                 break;
             }

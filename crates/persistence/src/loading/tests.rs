@@ -2,6 +2,7 @@ use std::io::{self, Read};
 
 use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::RdbFormat;
+use holdfast_rdb::envelope::{Codec, Content, Encoder};
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_replication_log::ReplicationLog;
 use holdfast_storage::access::AccessPolicy;
@@ -29,6 +30,7 @@ fn options(threads: usize) -> LoadOptions {
         now_ms: NOW_MS,
         threads,
         memory_limit: u64::MAX,
+        cooler: None,
     }
 }
 
@@ -317,6 +319,35 @@ fn graphs_after_the_keys_are_kept_unless_they_need_too_much_memory() {
         let (locked, progress) = (&mut keyspace.lock(&ShardSet::All), LoadProgress::new(NOW_MS, 0));
         let loaded = load_locked(&bytes[..], locked, &mut Effects::default(), &options, &progress);
         assert_eq!(loaded.unwrap().graphs, expected);
+    }
+}
+
+#[test]
+fn progress_counts_compressed_bytes() {
+    let origin = filled(20_000);
+    let file = Encoder::new(Codec::Zstd, Content::Snapshot, true).finish(&file(&origin));
+    let (target, progress) = (Keyspace::new(4, 8), LoadProgress::new(NOW_MS, file.len() as u64));
+    let bytes = [&file[..], b"more"].concat();
+    let loaded = load_stream(&bytes[..], &target, &options(2), &progress).unwrap();
+    assert_eq!(
+        (loaded.bytes, progress.bytes()),
+        (progress.total(), progress.total())
+    );
+    assert_eq!(loaded.rest, b"more");
+    assert!(contents(&target) == contents(&origin));
+}
+
+#[test]
+fn memory_is_checked_while_a_small_file_expands() {
+    let string = [&b"REDIS0009\x00\x01k\x80\x40\0\0\0"[..], &[0; 1 << 20]].concat();
+    let options = LoadOptions {
+        memory_limit: 1,
+        ..options(1)
+    };
+    for codec in Codec::ALL {
+        let bomb = Encoder::new(codec, Content::Snapshot, true).finish(&string);
+        let error = load_into(&Keyspace::new(4, 8), &bomb[..], &options).unwrap_err();
+        assert!(error.starts_with("the data does not fit"), "{error}");
     }
 }
 

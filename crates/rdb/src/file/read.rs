@@ -6,6 +6,7 @@ use holdfast_storage::user_data;
 use holdfast_storage::value::Value;
 
 use super::op;
+use crate::envelope::{Codec, Decompressor, EnvelopeError};
 use crate::error::RdbError;
 use crate::input::{RdbInput, StreamInput};
 use crate::module::{self, ModuleReader};
@@ -103,10 +104,10 @@ pub enum RdbItem {
     Record(RdbRecord),
 }
 
-/// A streaming RDB reader that yields one item at a time.
+/// A streaming RDB reader that yields one item at a time. It decompresses its input if necessary.
 #[derive(Debug)]
 pub struct FileReader<R> {
-    pub(super) input: StreamInput<R>,
+    pub(super) input: StreamInput<Decompressor<R>>,
     version: u16,
     db: u32,
     pub(super) limits: EncodingLimits,
@@ -117,11 +118,17 @@ pub struct FileReader<R> {
 }
 
 impl<R: Read> FileReader<R> {
-    /// Reads the file header. If `check` is set, the trailing checksum must match.
+    /// Reads the file header. If `check` is set, the trailing checksum must match. The checksums of compressed
+    /// input must always match.
+    ///
+    /// While compressed input expands, `stream` gets reads with an empty buffer. It can use them to check memory.
     ///
     /// # Errors
     /// Returns an error if the input is not an RDB or its version is unknown.
     pub fn new(stream: R, limits: &EncodingLimits, check: bool) -> Result<Self, FileError> {
+        let stream =
+            Decompressor::new(stream).map_err(|error| ItemFailure::from(RdbError::Io(error)).at(0))?;
+        let check = check && stream.codec().is_none();
         let mut input = StreamInput::new(stream, check);
         let magic: [u8; 9] = read::bytes(&mut input).map_err(|error| match error {
             RdbError::Truncated => FileError::Magic,
@@ -162,9 +169,22 @@ impl<R: Read> FileReader<R> {
         self.verified
     }
 
-    /// Returns the number of bytes read so far.
+    /// Returns the codec of the file, or `None` if it is not compressed as a whole.
+    pub fn codec(&self) -> Option<Codec> {
+        self.input.stream().codec()
+    }
+
+    /// Returns the number of bytes read so far, after decompression. Errors report this offset.
     pub fn offset(&self) -> u64 {
         self.input.offset()
+    }
+
+    /// Returns the number of bytes read so far, before decompression. At the end, this is the size of the file.
+    pub fn stored_offset(&self) -> u64 {
+        match self.codec() {
+            Some(_) => self.input.stream().decoded_bytes(),
+            None => self.offset(),
+        }
     }
 
     /// Returns the next item. At the end of the file, verifies the checksum and returns `None`.
@@ -185,7 +205,32 @@ impl<R: Read> FileReader<R> {
     /// Handles the end-of-file marker and the checksum after it.
     pub(super) fn end(&mut self) -> Result<(), FileError> {
         self.over = true;
-        self.finish()
+        self.finish()?;
+        self.finish_frame()
+            .map_err(|error| ItemFailure::from(error).at(self.input.offset()))
+    }
+
+    /// Decompresses the rest of a compressed file without parsing it, which verifies its checksums.
+    ///
+    /// # Errors
+    /// Returns an error if the compressed data is damaged or incomplete.
+    pub fn verify_compressed(mut self) -> Result<(), FileError> {
+        std::io::copy(self.input.stream_mut(), &mut std::io::sink())
+            .map(drop)
+            .map_err(|error| ItemFailure::from(RdbError::Io(error)).at(self.stored_offset()))
+    }
+
+    /// Checks that the frame of a compressed file ends with the RDB.
+    fn finish_frame(&mut self) -> Result<(), RdbError> {
+        if self.codec().is_none() {
+            return Ok(());
+        }
+        if !self.input.is_at_end()? {
+            return Err(RdbError::Io(EnvelopeError::Surplus.into()));
+        }
+        self.verified = self.input.stream().has_checksum();
+        self.input.stream_mut().leave_frame();
+        Ok(())
     }
 
     /// Returns `true` if no bytes follow the end of the RDB.
@@ -269,7 +314,10 @@ impl<R: Read> FileReader<R> {
 
     /// Returns the underlying stream, together with any bytes after the end of the RDB that were already buffered.
     pub fn into_rest(self) -> (Vec<u8>, R) {
-        self.input.into_rest()
+        let (mut rest, stream) = self.input.into_rest();
+        let (ahead, stream) = stream.into_rest();
+        rest.extend(ahead);
+        (rest, stream)
     }
 
     fn finish(&mut self) -> Result<(), FileError> {

@@ -84,7 +84,9 @@ impl StagedKeys {
                 NodeRef::Packed(pack) => Form::Node(text(pack.as_bytes())),
                 NodeRef::Plain(_) => return None,
             },
-            ValueRef::List(_) | ValueRef::Stream(_) | ValueRef::Extension(_) => return None,
+            ValueRef::List(_) | ValueRef::Stream(_) | ValueRef::Extension(_) | ValueRef::Cold(_) => {
+                return None;
+            }
         })
     }
 

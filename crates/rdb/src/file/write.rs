@@ -8,6 +8,7 @@ use holdfast_storage::value::{Kind, ValueRef};
 use super::op;
 use super::stage::{StagedKeys, StagedValue};
 use crate::crc64::Crc64;
+use crate::envelope::{Codec, Content, Encoder};
 use crate::format::RdbFormat;
 use crate::hash::NEVER;
 use crate::list;
@@ -34,6 +35,9 @@ pub struct Clocks {
 pub struct FileWriter {
     w: RdbWriter<Vec<u8>>,
     crc: Option<Crc64>,
+    /// `Some` if the file is compressed as a whole, until its last bytes are drained.
+    encoder: Option<Encoder>,
+    is_finished: bool,
     clocks: Clocks,
     format: RdbFormat,
     db: Option<u32>,
@@ -61,6 +65,8 @@ impl FileWriter {
         Self {
             w: RdbWriter::new(format.signature().into_bytes(), compress),
             crc: checked.then(Crc64::new),
+            encoder: None,
+            is_finished: false,
             clocks,
             format,
             db: None,
@@ -68,6 +74,15 @@ impl FileWriter {
             keys: 0,
             stage: StagedKeys::default(),
             trailer: None,
+        }
+    }
+
+    /// Starts a new RDB file that is compressed as a whole. As in Valkey, its strings are not compressed singly, and the
+    /// codec's checksums replace that of the RDB.
+    pub fn compressed(codec: Codec, checked: bool, format: RdbFormat, clocks: Clocks) -> Self {
+        Self {
+            encoder: Some(Encoder::new(codec, Content::Snapshot, checked)),
+            ..Self::new(false, false, format, clocks)
         }
     }
 
@@ -137,6 +152,7 @@ impl FileWriter {
             None => 0,
         };
         self.crc = None;
+        self.is_finished = true;
         self.put(|w| w.raw(&sum.to_le_bytes()));
     }
 
@@ -146,8 +162,13 @@ impl FileWriter {
         if let Some(crc) = &mut self.crc {
             crc.update(self.w.get_ref());
         }
-        let result = f(self.w.get_ref());
-        self.taken += self.w.get_ref().len();
+        let bytes = &self.w.get_ref()[..];
+        let compressed = match self.is_finished {
+            true => self.encoder.take().map(|encoder| encoder.finish(bytes)),
+            false => self.encoder.as_mut().map(|encoder| encoder.encode(&[bytes])),
+        };
+        let result = f(compressed.as_deref().unwrap_or(bytes));
+        self.taken += bytes.len();
         let buffer = self.w.get_mut();
         buffer.clear();
         buffer.shrink_to(1 << 20);

@@ -26,7 +26,7 @@ fn seen(value: ValueRef<'_>) -> Seen {
             .iter()
             .map(|(m, s)| [m.to_vec(), s.to_bits().to_string().into_bytes()].join(&b'='))
             .collect(),
-        ValueRef::Extension(_) => unreachable!("these tests define no extension type"),
+        ValueRef::Extension(_) | ValueRef::Cold(_) => unreachable!("these tests have no such values"),
         ValueRef::Stream(stream) => stream.iter().map(|e| e.id.to_string().into_bytes()).collect(),
     };
     (value.kind(), value.encoding(), elements)

@@ -115,7 +115,7 @@ fn digest(value: ValueRef<'_>) -> String {
             .iter()
             .for_each(|(f, v)| digest.field(&f.to_cow(), &v.to_cow())),
         ValueRef::Zset(zset) => zset.iter().for_each(|(m, s)| digest.scored(&m.to_cow(), s)),
-        ValueRef::Extension(_) => unreachable!("these tests define no extension type"),
+        ValueRef::Extension(_) | ValueRef::Cold(_) => unreachable!("these tests have no such values"),
         ValueRef::Stream(stream) => stream.iter().for_each(|entry| {
             digest.stream_id(entry.id.ms, entry.id.seq);
             entry

@@ -61,6 +61,8 @@ pub struct Greeting {
     pub fails_over: bool,
     /// True if Sentinel may promote this replica, and its data came from the primary that it is now reconnecting to.
     pub promotable: bool,
+    /// The names of the codecs that the primary may use.
+    pub codecs: Vec<&'static str>,
 }
 
 /// The next step of the handshake.
@@ -243,6 +245,9 @@ impl ReplicaHandshake {
         if self.greeting.promotable {
             conf(&[b"capa", b"promotable"]);
         }
+        for codec in &self.greeting.codecs {
+            conf(&[b"capa", codec.as_bytes()]);
+        }
         // Announce a Valkey version in which hash fields can expire. If a Valkey primary has such fields, it refuses to
         // send its snapshot to a replica with an older version.
         out.extend(command(&[b"REPLCONF", b"version", VALKEY_VERSION]));
@@ -330,6 +335,7 @@ mod tests {
             wanted,
             fails_over: false,
             promotable: false,
+            codecs: Vec::new(),
         }
     }
 

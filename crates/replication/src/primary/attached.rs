@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::client::Client;
+use holdfast_rdb::envelope::Codec;
 use holdfast_replication_log::Introduction;
 
 /// A replica's synchronization stage.
@@ -46,6 +47,12 @@ pub struct AttachedReplica {
     pub node: Option<NodeId>,
     /// True if the replica used the legacy `SYNC`, which has no offsets.
     pub is_old: bool,
+    /// The codec of the snapshot and the stream, if they are compressed.
+    pub codec: Option<Codec>,
+    /// Number of bytes of the log that have been compressed for this replica.
+    pub uncompressed_bytes: AtomicU64,
+    /// Number of bytes that their compression has produced.
+    pub compressed_bytes: AtomicU64,
     /// Address of the connection, without the port.
     peer: String,
     stage: AtomicU8,
@@ -72,8 +79,19 @@ pub struct AttachedReplica {
 }
 
 impl AttachedReplica {
-    /// Creates the state for a replica that has just requested a sync.
-    pub fn new(client: Arc<Client>, who: Introduction, is_old: bool, steady_ms: i64) -> Self {
+    /// Creates the state for a replica that has just requested a sync. `codecs` are those that this server allows, best
+    /// first.
+    pub fn new(
+        client: Arc<Client>,
+        who: Introduction,
+        is_old: bool,
+        codecs: &[Codec],
+        steady_ms: i64,
+    ) -> Self {
+        let codec = codecs.iter().copied().find(|codec| match codec {
+            Codec::Lz4 => who.lz4,
+            Codec::Zstd => who.zstd,
+        });
         let peer = client.addr.rsplit_once(':').map_or("", |(host, _)| host);
         let peer = peer.trim_matches(['[', ']']).to_owned();
         Self {
@@ -81,6 +99,9 @@ impl AttachedReplica {
             node: who.node.as_deref().and_then(NodeId::parse),
             who,
             is_old,
+            codec,
+            uncompressed_bytes: AtomicU64::new(0),
+            compressed_bytes: AtomicU64::new(0),
             peer,
             stage: AtomicU8::new(ReplicaStage::Waiting as u8),
             acked: AtomicU64::new(0),
@@ -224,7 +245,7 @@ mod tests {
     #[test]
     fn keepalives_count_as_progress_only_after_the_snapshot() {
         let client = Client::new(1, "127.0.0.1:2".into(), "127.0.0.1:1".into(), -1, 0, false);
-        let replica = AttachedReplica::new(Arc::new(client), Introduction::default(), false, 0);
+        let replica = AttachedReplica::new(Arc::new(client), Introduction::default(), false, &[], 0);
         replica.record_send_progress(1_000);
         replica.record_activity(9_000);
         assert_eq!(replica.stuck_ms(10_000), 9_000);

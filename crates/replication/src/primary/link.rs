@@ -2,7 +2,7 @@
 //! acknowledgements.
 //!
 //! A slow replica needs no buffer of its own. Its unsent data stays in the log or in snapshot chunks, both of which are
-//! shared between replicas.
+//! shared between replicas. A compressed link holds one chunk of its own.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,6 +18,7 @@ use holdfast_base_net::stream::ClientStream;
 use holdfast_base_threads::jobs::BlockingJob;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
+use holdfast_rdb::envelope::{Content, Encoder};
 use holdfast_replication_log::LogReader;
 use smallvec::SmallVec;
 use tokio::io::ReadBuf;
@@ -32,6 +33,8 @@ use crate::Replication;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Number of bytes sent before yielding to other connections.
 const YIELD_AFTER_BYTES: usize = 2 << 20;
+/// Number of bytes compressed before yielding to other connections. This takes about a millisecond.
+const YIELD_AFTER_COMPRESSING_BYTES: usize = 256 << 10;
 /// Maximum number of consecutive reads before the task turns to sending.
 const MAX_READS_PER_POLL: usize = 16;
 /// Maximum number of slices in one vectored write.
@@ -80,6 +83,10 @@ pub struct ReplicaLink<'a> {
     replica: Arc<AttachedReplica>,
     phase: TransferPhase,
     out: VecDeque<Bytes>,
+    /// Compresses the log, if the link has a codec.
+    encoder: Option<Encoder>,
+    /// Number of bytes given to `encoder` during the current poll.
+    encoded_bytes: usize,
     /// The keepalive timer, used while the replica waits for its snapshot or snapshot file.
     alive: Interval,
     why: &'static str,
@@ -115,6 +122,7 @@ impl<'a> ReplicaLink<'a> {
                     "+CONTINUE\r\n".to_owned()
                 };
                 out.push_back(Bytes::from(reply));
+                restate_receipts(replication);
                 let sent = reader.place();
                 TransferPhase::Log(reader, sent)
             }
@@ -132,6 +140,10 @@ impl<'a> ReplicaLink<'a> {
             replication,
             stream,
             session,
+            encoder: replica
+                .codec
+                .map(|codec| Encoder::new(codec, Content::Stream, true)),
+            encoded_bytes: 0,
             replica,
             phase,
             out,
@@ -330,7 +342,7 @@ impl<'a> ReplicaLink<'a> {
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {
-                    self.out.extend(chunk.pieces);
+                    self.queue_log(chunk.pieces);
                     self.phase = TransferPhase::Log(reader, chunk.end);
                     return Next::Filled;
                 }
@@ -343,6 +355,27 @@ impl<'a> ReplicaLink<'a> {
             }
             TransferPhase::Over => Next::End("the requested transfer is complete"),
         }
+    }
+
+    /// Queues a chunk of the log. The replica can decode all of it at once, because replies may wait for its
+    /// acknowledgement.
+    fn queue_log(&mut self, pieces: Vec<Bytes>) {
+        let Some(encoder) = &mut self.encoder else {
+            return self.out.extend(pieces);
+        };
+        let (len, compressed) = (
+            pieces.iter().map(Bytes::len).sum::<usize>(),
+            encoder.encode(&pieces),
+        );
+        self.encoded_bytes += len;
+        let replica = &self.replica;
+        replica
+            .uncompressed_bytes
+            .fetch_add(len as u64, Ordering::Relaxed);
+        replica
+            .compressed_bytes
+            .fetch_add(compressed.len() as u64, Ordering::Relaxed);
+        self.out.push_back(compressed.into());
     }
 
     /// Stays in `phase`, and queues a keepalive for the replica if one is due.
@@ -420,6 +453,7 @@ impl<'a> ReplicaLink<'a> {
         self.replica.set_stage(ReplicaStage::Online);
         self.replica.record_activity(replication.engine.steady_ms());
         replication.primary.refresh_good(replication);
+        restate_receipts(replication);
         tracing::info!("Synchronization with replica {} succeeded", self.replica.name());
     }
 
@@ -464,6 +498,7 @@ impl ReplicaLink<'_> {
             return Poll::Ready(());
         }
         let mut sent = 0;
+        self.encoded_bytes = 0;
         loop {
             match self.poll_out(cx, &mut sent) {
                 Poll::Ready(Ok(())) => {}
@@ -473,7 +508,7 @@ impl ReplicaLink<'_> {
                 }
                 Poll::Pending => return Poll::Pending,
             }
-            if sent > YIELD_AFTER_BYTES {
+            if sent > YIELD_AFTER_BYTES || self.encoded_bytes >= YIELD_AFTER_COMPRESSING_BYTES {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -501,5 +536,15 @@ impl Drop for ReplicaLink<'_> {
         self.session.is_replica = false;
         let replication = Arc::clone(self.replication);
         replication.primary.detach(&replication, &self.replica);
+    }
+}
+
+/// Logs all receipts, because a replica that comes online has none from before its snapshot or its restart.
+fn restate_receipts(replication: &Replication) {
+    let engine = &replication.engine;
+    let routing = engine.routing.get();
+    if routing.is_some_and(|routing| routing.view().state.has_standalone_port()) {
+        replication.append_message(&engine.receipts.restate(engine.steady_ms()));
+        engine.log.notify();
     }
 }

@@ -21,8 +21,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_base_threads::control;
 use holdfast_engine::{crash, memory};
-use holdfast_persistence::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
+use holdfast_persistence::snapshots::{
+    self, Audience, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint,
+};
 use holdfast_persistence_files::rdb::Watcher;
+use holdfast_rdb::envelope::Codec;
 use holdfast_rdb::file::FileWriter;
 use holdfast_replication_log::{LogReader, ReplId, SnapshotContent};
 use holdfast_storage::snapshot::{WalkProgress, Walker};
@@ -90,6 +93,7 @@ pub struct Start {
 struct SyncKind {
     on_disk: bool,
     content: SnapshotContent,
+    codec: Option<Codec>,
 }
 
 #[derive(Debug)]
@@ -133,6 +137,7 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<AttachedReplica>) -> o
     let kind = SyncKind {
         on_disk: !replica.who.eof || !replication.engine.config.repl_diskless_sync(),
         content: replica.who.content,
+        codec: replica.codec,
     };
     primary.syncs.waiting.lock().push(WaitingReplica {
         replica: Arc::clone(replica),
@@ -207,6 +212,7 @@ fn make(
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
     let notes = HeaderOptions {
         content: kind.content,
+        audience: Audience::Replicas(kind.codec),
         ..HeaderOptions::default()
     };
     replication.mark_id_shared();
@@ -232,6 +238,7 @@ fn make(
     };
     tracing::info!(
         bytes,
+        compression = kind.codec.map(Codec::name),
         seconds = began.elapsed().as_secs_f64(),
         "Background transfer terminated with success"
     );

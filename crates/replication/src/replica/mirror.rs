@@ -153,7 +153,11 @@ impl Mirror<'_> {
         });
         let taken = MutexGuard::unlocked(intake, || {
             let _applying = self.replication.follower.applying.lock();
-            let taken = parser.parse(&bytes[self.parsed..], |frame, raw| self.item(frame, raw));
+            let mut upcoming = &bytes[self.parsed..];
+            let taken = parser.parse(upcoming, |frame, raw| {
+                upcoming = &upcoming[raw.len()..];
+                self.item(frame, raw, upcoming)
+            });
             self.applier.flush();
             taken
         });
@@ -186,9 +190,9 @@ impl Mirror<'_> {
         Ok(has_more)
     }
 
-    fn item(&mut self, frame: Option<Frame<'_>>, raw: &[u8]) -> Result<(), LinkError> {
+    fn item(&mut self, frame: Option<Frame<'_>>, raw: &[u8], upcoming: &[u8]) -> Result<(), LinkError> {
         match frame {
-            Some(frame) => self.command(frame, raw)?,
+            Some(frame) => self.command(frame, raw, upcoming)?,
             None => self.applier.aside(raw),
         }
         // After a failure, apply what is already in the log, because other threads may be waiting for that.
@@ -198,16 +202,21 @@ impl Mirror<'_> {
         }
     }
 
-    fn command(&mut self, frame: Frame<'_>, raw: &[u8]) -> Result<(), LinkError> {
+    fn command(&mut self, frame: Frame<'_>, raw: &[u8], upcoming: &[u8]) -> Result<(), LinkError> {
         let asks = frame.name().eq_ignore_ascii_case(b"replconf")
             && frame
                 .get(1)
                 .is_some_and(|word| word.eq_ignore_ascii_case(b"getack"));
         self.ack_wanted |= asks;
-        match self.applier.command(frame, raw) {
+        match self.applier.command_before(frame, raw, upcoming) {
             Ok(()) => {}
             Err(ApplyError::Stopped) => return Err(LinkError::Stopped),
-            Err(error @ (ApplyError::Unknown(_) | ApplyError::Failed { .. } | ApplyError::TooLong)) => {
+            Err(
+                error @ (ApplyError::Unknown(_)
+                | ApplyError::Failed { .. }
+                | ApplyError::TooLong
+                | ApplyError::Unreadable(_)),
+            ) => {
                 self.note_failure(&error);
             }
         }
@@ -218,6 +227,7 @@ impl Mirror<'_> {
         let replication = self.replication;
         // A cluster never ignores a failure, because it could promote this replica without the write.
         if self.is_cluster
+            || matches!(error, ApplyError::Unreadable(_))
             || replication.engine.config.propagation_error_behavior() != PropagationErrors::Ignore
         {
             self.has_failed = true;

@@ -167,6 +167,7 @@ fn follow(
     if let Err(error) = applier.select(follower.stream_db.load(Ordering::Relaxed)) {
         tracing::error!(%error, "the primary's stream is in a database that this server does not have");
     }
+    socket.begin_stream()?;
     mirror::run(replication, link, socket, applier, pace)
 }
 
@@ -284,6 +285,12 @@ fn greeting(replication: &Replication, link: &PrimaryLink) -> Greeting {
         promotable: link.has_sentinel.load(Ordering::Relaxed)
             && config.replica_priority() > 0
             && !replication.engine.keyspace.is_empty(),
+        codecs: config
+            .repl_compression()
+            .codecs()
+            .iter()
+            .map(|codec| codec.name())
+            .collect(),
     }
 }
 

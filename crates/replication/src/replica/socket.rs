@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use holdfast_base_net::client::{BlockingStream, ClientError, RespClient};
 use holdfast_engine::client::Client;
 use holdfast_persistence::loading::LoadError;
+use holdfast_rdb::envelope::EnvelopeError;
 use holdfast_replication_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
 
 use super::PrimaryLink;
+use super::format::StreamFormat;
 use super::scan::BadStream;
 use crate::Replication;
 
@@ -81,6 +83,9 @@ pub enum LinkError {
     /// The replication stream is malformed.
     #[error("Protocol error from master: {0}")]
     Stream(#[from] BadStream),
+    /// The replication stream cannot be decompressed.
+    #[error("Protocol error from master: {0}")]
+    Compressed(#[from] EnvelopeError),
     /// A replicated command failed in a cluster, or `propagation-error-behavior` does not allow ignoring it.
     #[error("a command from the master failed: requesting a full resync")]
     Failed,
@@ -105,7 +110,10 @@ impl From<ClientError> for LinkError {
 impl LinkError {
     /// Returns `true` if this error means that the replica's data may have diverged from the primary's.
     pub fn invalidates_history(&self) -> bool {
-        matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
+        matches!(
+            self,
+            Self::Stream(_) | Self::Compressed(_) | Self::Offsets | Self::Failed
+        )
     }
 
     /// Returns `true` if another full sync will probably lead to the same error.
@@ -129,10 +137,13 @@ pub struct Socket<'l> {
     replication: &'l Replication,
     link: &'l PrimaryLink,
     stream: BlockingStream,
-    /// Bytes received but not yet consumed.
+    /// Bytes received but not yet consumed. A compressed stream is decompressed before it gets here.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
     has_backlog: bool,
+    format: StreamFormat,
+    /// True if `format` may produce more bytes without new input.
+    has_undecoded: bool,
     lines: LineBuffer,
     last_received_at: Instant,
     /// The write error that stopped all further sending, if any.
@@ -161,6 +172,8 @@ impl<'l> Socket<'l> {
             inbox,
             read: vec![0; READ_BUFFER_BYTES].into(),
             has_backlog: false,
+            format: StreamFormat::Plain,
+            has_undecoded: false,
             lines: LineBuffer::default(),
             last_received_at: Instant::now(),
             write_error: None,
@@ -197,7 +210,19 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Waits briefly for data and appends it to the inbox. Returns `false` if none arrived.
+    /// Marks the start of the replication stream, which may be compressed. The inbox may hold its first bytes.
+    ///
+    /// # Errors
+    /// Returns an error if the stream has an unknown envelope.
+    pub fn begin_stream(&mut self) -> Result<(), LinkError> {
+        self.format = StreamFormat::Unknown(std::mem::take(&mut self.inbox));
+        self.format.push(&[], &mut self.inbox)?;
+        self.has_undecoded = matches!(self.format, StreamFormat::Compressed(_));
+        Ok(())
+    }
+
+    /// Waits briefly for data and appends it to the inbox. Returns `false` if none arrived. However far compressed data
+    /// expands, one call adds no more than the size of one read.
     ///
     /// # Errors
     /// Returns an error if the link is down.
@@ -206,12 +231,18 @@ impl<'l> Socket<'l> {
             self.inbox = Vec::new();
         }
         let mut read = std::mem::take(&mut self.read);
-        let count = self.read_some(&mut read);
+        let count = match self.has_undecoded {
+            true => self.check().map(|()| 0),
+            false => self.read_some(&mut read),
+        };
         self.read = read;
         let count = count?;
-        self.has_backlog = count == self.read.len();
-        self.inbox.extend_from_slice(&self.read[..count]);
-        Ok(count > 0)
+        self.format.push(&self.read[..count], &mut self.inbox)?;
+        let decoded = self.format.decode(&mut self.read)?;
+        self.inbox.extend_from_slice(&self.read[..decoded]);
+        self.has_undecoded = decoded == self.read.len();
+        self.has_backlog = self.has_undecoded || count == self.read.len();
+        Ok(count + decoded > 0)
     }
 
     /// Sets how long [`Self::fill`] waits for data. `None` restores the default.

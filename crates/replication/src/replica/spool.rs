@@ -14,7 +14,7 @@ use holdfast_rdb::file::{FileError, FileReader, RdbItem};
 use holdfast_replication_log::replica::{MARK, PayloadHeader};
 
 use super::socket::LinkError;
-use super::transfer::Transfer;
+use super::transfer::{KeepingAlive, Transfer};
 
 /// Size of one read from the primary, in bytes.
 const READ_BUFFER_BYTES: usize = 256 << 10;
@@ -54,7 +54,13 @@ impl<'f> Spool<'f> {
         file.finish()
             .and_then(|()| file.sync())
             .map_err(LinkError::Spool)?;
-        FileReader::new(spool.open()?, &options.limits, false).map_err(LoadError::File)?;
+        let file = spool.open()?;
+        let stored = FileReader::new(KeepingAlive { file, transfer }, &options.limits, false)
+            .map_err(LoadError::File)?;
+        if stored.codec().is_some() {
+            stored.verify_compressed().map_err(LoadError::File)?;
+            return Ok(spool);
+        }
         let (expected, got) = (u64::from_le_bytes(checksum), crc.get());
         if options.check && expected != 0 && expected != got {
             return Err(LoadError::File(FileError::Checksum { expected, got }).into());
@@ -64,6 +70,9 @@ impl<'f> Spool<'f> {
 
     /// Fails if the snapshot's header shows that its data cannot fit into the memory of this process.
     pub fn check_fits(&self, options: &LoadOptions) -> Result<(), LinkError> {
+        if options.cooler.is_some() {
+            return Ok(()); // the data may take much less memory here
+        }
         let mut file = FileReader::new(self.open()?, &options.limits, false).map_err(LoadError::File)?;
         let (mut used_bytes, mut divisor) = (0, FOREIGN_MEMORY_DIVISOR);
         while let Some(RdbItem::Aux(name, value)) = file.next_item().map_err(LoadError::File)? {

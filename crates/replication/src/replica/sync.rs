@@ -8,7 +8,7 @@
 //! Flush   drop the old data -> socket -> new keyspace -> swap          answers LOADING after the drop
 //! ```
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use holdfast_config::DisklessLoad;
@@ -25,7 +25,7 @@ use holdfast_storage::keyspace::{Keyspace, ShardSet};
 
 use super::socket::{LinkError, Socket};
 use super::spool::Spool;
-use super::transfer::Transfer;
+use super::transfer::{KeepingAlive, Transfer};
 use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
@@ -262,18 +262,5 @@ impl FullSync<'_> {
         } else {
             Ok(())
         }
-    }
-}
-
-/// Reads the stored snapshot, and keeps the primary from timing out meanwhile.
-struct KeepingAlive<'k, 't, 'l> {
-    file: Box<dyn Read + Send>,
-    transfer: &'k mut Transfer<'t, 'l>,
-}
-
-impl Read for KeepingAlive<'_, '_, '_> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        self.transfer.keep_alive();
-        self.file.read(buf)
     }
 }

@@ -66,12 +66,17 @@ impl<'t, 'l> Transfer<'t, 'l> {
             None => buf.len(),
             Some(left) => buf.len().min(usize::try_from(left).unwrap_or(usize::MAX)),
         };
-        if most == 0 {
+        if most == 0 && !buf.is_empty() {
             return Ok(0);
         }
         memory::publish();
         if memory::used() > self.memory_ceiling {
             return Err(LinkError::NoRoomForBoth);
+        }
+        // An empty read announces a piece of decompressed data.
+        if buf.is_empty() {
+            self.keep_alive();
+            return self.socket.check().map(|()| 0);
         }
         let sent_at = &mut self.last_keepalive;
         let n = self
@@ -116,6 +121,19 @@ impl Read for Transfer<'_, '_> {
             self.broken = Some(broken);
             io::Error::new(io::ErrorKind::ConnectionAborted, text)
         })
+    }
+}
+
+/// Reads the stored snapshot, and keeps the primary from timing out meanwhile.
+pub struct KeepingAlive<'k, 't, 'l> {
+    pub file: Box<dyn Read + Send>,
+    pub transfer: &'k mut Transfer<'t, 'l>,
+}
+
+impl Read for KeepingAlive<'_, '_, '_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.transfer.keep_alive();
+        self.file.read(buf)
     }
 }
 

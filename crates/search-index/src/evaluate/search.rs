@@ -142,7 +142,10 @@ impl<'a> PartitionSearch<'a> {
             return Ok(Vec::new());
         };
         let among = (matches.len() < documents.len() as u64).then_some(matches);
-        let found = vectors.nearest(&knn.vector, limit, knn.ef_runtime, among, deadline)?;
+        let found = match knn.is_exact {
+            true => vectors.exactly_nearest(&knn.vector, limit, among, deadline)?,
+            false => vectors.nearest(&knn.vector, limit, knn.ef_runtime, among, deadline)?,
+        };
         let distances: RangeDistances = found.into_iter().collect();
         let rank_of = |id| Ok(order_key(distances[&id]));
         let nearest = first_documents(documents, distances.keys().copied(), limit, deadline, rank_of)?;

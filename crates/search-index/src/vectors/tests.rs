@@ -45,6 +45,8 @@ impl VectorModel {
             dimensions,
             metric,
             hnsw: hnsw.then_some(HNSW),
+            initial_capacity: None,
+            block_size: None,
         };
         Self {
             index: VectorIndex::new(&options),

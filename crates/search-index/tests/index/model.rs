@@ -301,6 +301,7 @@ fn query() -> impl Strategy<Value = ParsedQuery> {
         vector,
         count,
         ef_runtime: None,
+        is_exact: false,
         distance_name: "distance".into(),
     });
     (node(), option::weighted(0.25, knn)).prop_map(|(root, knn)| ParsedQuery {

@@ -124,7 +124,12 @@ impl NaiveDocument {
             for (number, value) in values.iter().enumerate() {
                 accepted.extend(value.split(' ').map(|word| {
                     fields.contains(&field)
-                        && matcher.matches_in_field(word.as_bytes(), options, Language::English)
+                        && matcher.matches_in_field(
+                            word.as_bytes(),
+                            options,
+                            Language::English,
+                            Language::English,
+                        )
                 }));
                 accepted.extend(vec![false; if number + 1 < values.len() { 100 } else { 1 }]);
             }

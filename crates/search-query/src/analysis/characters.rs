@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use icu_casemap::CaseMapper;
 use icu_normalizer::{ComposingNormalizer, DecomposingNormalizer};
 use icu_properties::props::{
-    DefaultIgnorableCodePoint, EmojiPresentation, GeneralCategory, GeneralCategoryGroup, Script, WordBreak,
+    DefaultIgnorableCodePoint, Emoji, EmojiPresentation, GeneralCategory, GeneralCategoryGroup, Script,
+    WordBreak,
 };
 use icu_properties::{CodePointMapData, CodePointSetData};
 
@@ -45,10 +46,12 @@ impl CharacterClass {
         }
         let category = CodePointMapData::<GeneralCategory>::new().get(character);
         let word_break = CodePointMapData::<WordBreak>::new().get(character);
-        if matches!(word_break, WordBreak::Extend | WordBreak::Format | WordBreak::ZWJ) {
+        if matches!(word_break, WordBreak::Extend | WordBreak::Format | WordBreak::ZWJ)
+            || is_invisible(character)
+        {
             Self::Extension
         } else if GeneralCategoryGroup::Symbol.contains(category) {
-            match CodePointSetData::new::<EmojiPresentation>().contains(character) {
+            match is_emoji(character) {
                 true => Self::Unspaced(UnspacedScript::Emoji),
                 false => Self::Punctuation,
             }
@@ -68,6 +71,19 @@ impl CharacterClass {
                 _ => return Self::Letter,
             })
         }
+    }
+}
+
+fn is_invisible(character: char) -> bool {
+    CodePointSetData::new::<DefaultIgnorableCodePoint>().contains(character)
+}
+
+/// Returns `true` for a pictograph, even if it needs a variation selector to appear in color, as `❤` does. Those before
+/// U+2600 are usually typography, such as `©` and `™`.
+fn is_emoji(character: char) -> bool {
+    match character {
+        ..'\u{2600}' => CodePointSetData::new::<EmojiPresentation>().contains(character),
+        _ => CodePointSetData::new::<Emoji>().contains(character),
     }
 }
 
@@ -99,10 +115,10 @@ pub fn fold_word(word: &[u8]) -> Cow<'_, [u8]> {
     }
     map_valid_parts(word, |part| {
         let mut plain = String::with_capacity(part.len());
-        for character in part.chars() {
+        for character in part.chars().filter(|&character| !is_invisible(character)) {
             if ('\u{ff00}'..='\u{ffef}').contains(&character) {
                 plain.extend(DecomposingNormalizer::new_nfkd().normalize_iter([character].into_iter()));
-            } else if !CodePointSetData::new::<DefaultIgnorableCodePoint>().contains(character) {
+            } else {
                 plain.push(character);
             }
         }

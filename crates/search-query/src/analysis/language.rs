@@ -6,6 +6,8 @@ use std::borrow::Cow;
 
 use pagefind_stem::{Algorithm, Stemmer};
 
+use super::fold_word;
+
 /// Maximum length of a term that is stemmed, in bytes. Longer terms are not real words, and some stemmers take
 /// quadratic time.
 const MAX_STEMMED_BYTES: usize = 128;
@@ -164,6 +166,21 @@ pub fn stem(term: &[u8], language: Language) -> Cow<'_, [u8]> {
         Cow::Borrowed(stem) => Cow::Borrowed(stem.as_bytes()),
         Cow::Owned(stem) => Cow::Owned(stem.into_bytes()),
     }
+}
+
+/// Returns the spellings of `text` that differ from it only in case, but are folded differently. In Turkish, `I` is the
+/// capital of `ı`, so `ışık`, `Işık` and `IŞIK` become three terms.
+pub(crate) fn other_spellings(text: &[u8], language: Language) -> Vec<String> {
+    let Some(Ok(text)) = (language == Language::Turkish).then(|| str::from_utf8(text)) else {
+        return Vec::new();
+    };
+    let lower = text.replace('I', "ı");
+    let sentence = (lower.strip_prefix('ı')).map_or_else(|| lower.clone(), |rest| format!("I{rest}"));
+    let (title, upper) = (sentence.replace(" ı", " I"), lower.replace('ı', "I"));
+    let mut spellings = vec![lower, sentence, title, upper];
+    spellings.dedup();
+    spellings.retain(|spelling| fold_word(spelling.as_bytes()) != fold_word(text.as_bytes()));
+    spellings
 }
 
 #[cfg(test)]

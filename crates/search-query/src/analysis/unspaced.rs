@@ -25,6 +25,13 @@ use super::{QueryWord, StopWords, TextToken, TokenPlacement};
 /// Maximum length of a word, in characters.
 const MAX_WORD_CHARACTERS: usize = 16;
 
+/// Maximum number of characters that are split into words together. It bounds the memory for that.
+const WINDOW_CHARACTERS: usize = 1 << 12;
+
+/// Number of characters that a window shares with each side of its own part. They hold the rest of a word, and the
+/// stop words that overlap that word.
+const CONTEXT_CHARACTERS: usize = 2 * MAX_WORD_CHARACTERS;
+
 /// A script in which spaces do not show where a word ends. Korean has spaces, but attaches particles to its words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UnspacedScript {
@@ -65,12 +72,15 @@ where
     (response.and_then(|response| response.payload.get_static())).expect("the dictionary is compiled in")
 }
 
-/// Consecutive characters of one script. A character includes its accents.
+/// Consecutive characters of one script. A character includes its accents. Of a long run, it holds one
+/// window at a time.
 pub(super) struct UnspacedRun {
     script: UnspacedScript,
     folded: String,
     /// For each character and for the end of the run: the offset in the original text, and the offset in `folded`.
     offsets: Vec<(usize, usize)>,
+    /// The characters whose terms this window emits. The neighboring windows emit the others.
+    own: Range<usize>,
 }
 
 impl UnspacedRun {
@@ -79,16 +89,35 @@ impl UnspacedRun {
             script,
             folded: String::new(),
             offsets: vec![(start, 0)],
+            own: 0..0,
         }
+    }
+
+    /// If the window is full, passes it to `emit` and starts the next one.
+    pub(super) fn make_room(&mut self, emit: impl FnOnce(&Self) -> ControlFlow<()>) -> ControlFlow<()> {
+        if self.len() < WINDOW_CHARACTERS {
+            return ControlFlow::Continue(());
+        }
+        self.own.end -= CONTEXT_CHARACTERS;
+        emit(self)?;
+        self.offsets.drain(..self.own.end - CONTEXT_CHARACTERS);
+        let dropped_bytes = self.offsets[0].1;
+        self.folded.drain(..dropped_bytes);
+        self.offsets
+            .iter_mut()
+            .for_each(|offset| offset.1 -= dropped_bytes);
+        self.own = CONTEXT_CHARACTERS..self.len();
+        ControlFlow::Continue(())
     }
 
     /// Appends a character that ends at offset `end` of the original text.
     pub(super) fn push(&mut self, character: &[u8], end: usize) {
         self.folded += &String::from_utf8_lossy(&fold_word(character));
         self.offsets.push((end, self.folded.len()));
+        self.own.end += 1;
     }
 
-    pub(super) fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.offsets.len() - 1
     }
 
@@ -115,9 +144,9 @@ impl UnspacedRun {
         for (start, &lengths) in stop_lengths.iter().enumerate() {
             members(lengths).for_each(|length| has_position[start..start + length].fill(false));
         }
-        for (start, &lengths) in lengths.iter().enumerate() {
+        for start in self.own.clone() {
             // The character comes last, because it advances the position.
-            for length in members(lengths).filter(|&length| length > 1).chain([1]) {
+            for length in members(lengths[start]).filter(|&length| length > 1).chain([1]) {
                 let word = start..start + length;
                 emit(TextToken {
                     term: Cow::Owned(self.text(word.clone()).into()),
@@ -141,7 +170,10 @@ impl UnspacedRun {
         } else {
             1
         };
-        self.split(&lengths, &stop_lengths).into_iter().map(move |word| {
+        let words = (self.split(&lengths, &stop_lengths).into_iter())
+            .map(|word| word.start.max(self.own.start)..word.end.min(self.own.end))
+            .filter(|word| !word.is_empty());
+        words.map(move |word| {
             let is_known =
                 word.len() <= MAX_WORD_CHARACTERS && (lengths[word.start] | 2) & 1 << word.len() != 0;
             let starts = word.clone().step_by(part_length).filter(|_| !is_known);
@@ -151,6 +183,7 @@ impl UnspacedRun {
                     .map(|start| self.text(start..word.end.min(start + part_length)).into())
                     .collect(),
                 is_unspaced: true,
+                is_attached: false,
             }
         })
     }
@@ -245,4 +278,34 @@ impl UnspacedRun {
 /// Returns the numbers of the bits that are set.
 fn members(set: u32) -> impl Iterator<Item = usize> {
     (1..(u32::BITS - set.leading_zeros()) as usize).filter(move |bit| set & 1 << bit != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::analysis::{query_words, tokenize};
+    use crate::schema::IndexDefinition;
+
+    #[test]
+    fn the_end_of_a_window_does_not_separate_words() {
+        let arguments = "i STOPWORDS 1 我们 SCHEMA t TEXT".split(' ').map(str::as_bytes);
+        let definition = IndexDefinition::parse(&arguments.collect::<Vec<_>>()).unwrap();
+        for shift in 0..=4 {
+            let text =
+                "淼".repeat(WINDOW_CHARACTERS - CONTEXT_CHARACTERS - shift) + "北京我们" + &"淼".repeat(99);
+            let (mut runs, mut positions, mut words) = (0, 0, 0);
+            tokenize(text.as_bytes(), &definition, |token| {
+                assert_eq!(*token.term, text.as_bytes()[token.range]);
+                words += usize::from(*token.term == *"北京".as_bytes());
+                if !token.placement.overlaps {
+                    runs += usize::from(token.placement.starts_run);
+                    positions += usize::from(token.placement.width);
+                }
+                ControlFlow::Continue(())
+            });
+            assert_eq!((runs, positions, words), (1, text.chars().count() - 2, 1));
+            let words = query_words(text.as_bytes(), &definition, usize::MAX).unwrap();
+            assert!(words.into_iter().flat_map(|word| word.term).eq(text.bytes()));
+        }
+    }
 }

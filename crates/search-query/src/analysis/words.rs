@@ -8,11 +8,8 @@ use std::ops::{ControlFlow, Range};
 use super::characters::{CharacterClass, fold_word};
 use super::separators::{BACKSLASH, NON_ASCII, WordSeparators};
 use super::unescape;
-use super::unspaced::{UnspacedRun, UnspacedScript};
+use super::unspaced::UnspacedRun;
 use crate::schema::IndexDefinition;
-
-/// Maximum number of characters without a separator that are split into words together. It bounds the memory for that.
-const MAX_RUN_CHARACTERS: usize = 1 << 16;
 
 /// One term of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +49,8 @@ pub(crate) struct QueryWord {
     /// Empty if every document with this word has `term`. Otherwise the terms that such a document has in a row.
     pub(crate) parts: Vec<Box<[u8]>>,
     pub(crate) is_unspaced: bool,
+    /// True if the word touches a script without spaces, like the `A` of `A股`. It is then not a stop word.
+    pub(crate) is_attached: bool,
 }
 
 impl QueryWord {
@@ -61,14 +60,15 @@ impl QueryWord {
             term,
             parts: Vec::new(),
             is_unspaced: false,
+            is_attached: false,
         }
     }
 }
 
 /// A part of a text between two word boundaries.
-enum TextSegment<'a> {
+enum TextSegment<'a, 'r> {
     Word(Cow<'a, [u8]>, Range<usize>),
-    Run(UnspacedRun),
+    Run(&'r UnspacedRun),
 }
 
 /// Calls `emit` for the terms of a document's `text`, ordered by their start, until it breaks. Takes linear time. The
@@ -83,8 +83,23 @@ pub fn tokenize<'a>(
 ) {
     let stop_words = &definition.stop_words;
     _ = segments(text, &definition.separators, |segment| match segment {
-        TextSegment::Word(term, _) if term.is_empty() || stop_words.contains(&term) => {
-            ControlFlow::Continue(())
+        TextSegment::Word(term, _) if term.is_empty() => ControlFlow::Continue(()),
+        TextSegment::Word(term, range) if stop_words.contains(&term) => {
+            // A query for `A股` requires the `A`, and some authors write `A 股`.
+            let (before, after) = (&text[..range.start], &text[range.end..]);
+            let before = before.strip_suffix(b" ").unwrap_or(before);
+            if !touches_unspaced(before, after.strip_prefix(b" ").unwrap_or(after)) {
+                return ControlFlow::Continue(());
+            }
+            let placement = TokenPlacement {
+                width: 0,
+                ..TokenPlacement::NEXT
+            };
+            emit(TextToken {
+                term,
+                range,
+                placement,
+            })
         }
         TextSegment::Word(term, range) => emit(TextToken {
             term,
@@ -95,14 +110,33 @@ pub fn tokenize<'a>(
     });
 }
 
+/// Calls `visit` for the terms that [`tokenize`] finds, and returns its first error.
+pub fn try_tokenize<'a, E>(
+    text: &'a [u8],
+    definition: &IndexDefinition,
+    mut visit: impl FnMut(TextToken<'a>) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut result = Ok(());
+    tokenize(text, definition, |token| {
+        result = visit(token);
+        match result {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    });
+    result
+}
+
 /// Returns the words of a query's `text`, including stop words, or `None` if there are more than `limit`.
 pub(crate) fn query_words(text: &[u8], definition: &IndexDefinition, limit: usize) -> Option<Vec<QueryWord>> {
     let (mut words, mut parts) = (Vec::new(), 0);
     let flow = segments(text, &definition.separators, |segment| {
         match segment {
-            TextSegment::Word(term, _) => {
-                words.extend((!term.is_empty()).then(|| QueryWord::whole(term.into())))
-            }
+            TextSegment::Word(term, _) if term.is_empty() => {}
+            TextSegment::Word(term, range) => words.push(QueryWord {
+                is_attached: touches_unspaced(&text[..range.start], &text[range.end..]),
+                ..QueryWord::whole(term.into())
+            }),
             TextSegment::Run(run) => {
                 words.extend(
                     (run.query_words(&definition.stop_words)).inspect(|word| parts += word.parts.len()),
@@ -117,12 +151,17 @@ pub(crate) fn query_words(text: &[u8], definition: &IndexDefinition, limit: usiz
     flow.is_continue().then_some(words)
 }
 
-/// Returns `true` if `text` has a separator that is not ASCII, or a character of a script without spaces.
-pub(crate) fn has_unicode_boundary(text: &[u8], separators: &WordSeparators) -> bool {
-    let mut characters = separators.characters(text);
-    characters.any(|(bytes, class)| {
-        bytes > 1 && !matches!(class, CharacterClass::Letter | CharacterClass::Extension)
-    })
+/// Returns `true` if `text` has an unescaped separator, or a character of a script without spaces.
+pub(crate) fn has_word_boundary(text: &[u8], separators: &WordSeparators) -> bool {
+    skip(text, 0, separators, CharacterClass::Letter) < text.len()
+}
+
+/// Returns the first offset after `at` at which a word may start or end. `at` must be inside `text`.
+pub(crate) fn next_word_boundary(text: &[u8], at: usize, separators: &WordSeparators) -> usize {
+    match escaped_class(&text[at..], separators) {
+        (_, CharacterClass::Letter) => skip(text, at, separators, CharacterClass::Letter),
+        (bytes, _) => skip(text, at + bytes, separators, CharacterClass::Extension),
+    }
 }
 
 /// Returns `true` if `term` starts with a character of a script without spaces.
@@ -131,11 +170,22 @@ pub(crate) fn is_unspaced(term: &[u8]) -> bool {
     matches!(first, Some((_, CharacterClass::Unspaced(_))))
 }
 
+/// Returns `true` if `before` ends or `after` starts with a character of a script without spaces.
+#[inline]
+fn touches_unspaced(before: &[u8], after: &[u8]) -> bool {
+    let is_wide = |byte: Option<&u8>| byte.is_some_and(|byte| !byte.is_ascii());
+    let mut last_starts = before.len().saturating_sub(4)..before.len();
+    (is_wide(after.first()) && is_unspaced(after))
+        || (is_wide(before.last())
+            && (last_starts.rfind(|&at| before[at] & 0xc0 != 0x80))
+                .is_some_and(|at| is_unspaced(&before[at..])))
+}
+
 #[inline]
 fn segments<'a>(
     text: &'a [u8],
     separators: &WordSeparators,
-    mut emit: impl FnMut(TextSegment<'a>) -> ControlFlow<()>,
+    mut emit: impl FnMut(TextSegment<'a, '_>) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     let mut start = 0;
     while start < text.len() {
@@ -155,7 +205,7 @@ fn unicode_segments<'a>(
     text: &'a [u8],
     mut at: usize,
     separators: &WordSeparators,
-    emit: &mut dyn FnMut(TextSegment<'a>) -> ControlFlow<()>,
+    emit: &mut dyn FnMut(TextSegment<'a, '_>) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     while at < text.len() {
         let (start, (bytes, class)) = (at, escaped_class(&text[at..], separators));
@@ -169,25 +219,21 @@ fn unicode_segments<'a>(
                 ))?;
             }
             CharacterClass::Unspaced(script) => {
-                emit(TextSegment::Run(read_run(text, &mut at, script, separators)))?;
+                let mut run = UnspacedRun::new(script, at);
+                while at < text.len()
+                    && let (bytes, next) = separators.classify(&text[at..])
+                    && next == class
+                {
+                    run.make_room(|window| emit(TextSegment::Run(window)))?;
+                    let end = skip(text, at + bytes, separators, CharacterClass::Extension);
+                    run.push(&text[at..end], end);
+                    at = end;
+                }
+                emit(TextSegment::Run(&run))?;
             }
         }
     }
     ControlFlow::Continue(())
-}
-
-fn read_run(text: &[u8], at: &mut usize, script: UnspacedScript, separators: &WordSeparators) -> UnspacedRun {
-    let mut run = UnspacedRun::new(script, *at);
-    while *at < text.len() && run.len() < MAX_RUN_CHARACTERS {
-        let (bytes, class) = separators.classify(&text[*at..]);
-        if class != CharacterClass::Unspaced(script) {
-            break;
-        }
-        let end = skip(text, *at + bytes, separators, CharacterClass::Extension);
-        run.push(&text[*at..end], end);
-        *at = end;
-    }
-    run
 }
 
 /// Returns the offset of the first character from `at` on that is neither of class `wanted` nor an extension.

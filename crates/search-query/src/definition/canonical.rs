@@ -76,6 +76,8 @@ impl DefinitionWriter {
         options.pair("TYPE", vector.component.name());
         options.pair("DIM", vector.dimensions);
         options.pair("DISTANCE_METRIC", vector.metric.name());
+        options.optional("INITIAL_CAP", vector.initial_capacity);
+        options.optional("BLOCK_SIZE", vector.block_size);
         if let Some(hnsw) = vector.hnsw {
             options.pair("M", hnsw.m);
             options.pair("EF_CONSTRUCTION", hnsw.ef_construction);

@@ -205,15 +205,15 @@ fn read_vector(reader: &mut DefinitionReader<'_>) -> Result<VectorOptions, Defin
     }
     let reader = &mut reader_of(arguments);
     let (mut component, mut dimensions, mut metric) = (None, None, None);
+    let (mut initial_capacity, mut block_size) = (None, None);
     let mut hnsw = (algorithm == "HNSW").then_some(DEFAULT_HNSW);
     while let Some(option) = reader.keyword() {
         match (&option[..], &mut hnsw) {
             (b"TYPE", _) => component = Some(reader.choice(&COMPONENTS, ComponentType::name)?),
             (b"DIM", _) => dimensions = Some(reader.count_in(1..=MAX_DIMENSIONS)?),
             (b"DISTANCE_METRIC", _) => metric = Some(reader.choice(&METRICS, DistanceMetric::name)?),
-            // Accepted and ignored. These are preallocation hints, and our indexes grow as needed.
-            (b"INITIAL_CAP", _) => _ = reader.count_in(0..=usize::MAX)?,
-            (b"BLOCK_SIZE", _) => _ = reader.count_in(0..=usize::MAX)?,
+            (b"INITIAL_CAP", _) => initial_capacity = Some(reader.count_in(0..=usize::MAX)?),
+            (b"BLOCK_SIZE", _) => block_size = Some(reader.count_in(0..=usize::MAX)?),
             (b"M", Some(hnsw)) => hnsw.m = reader.count_in(2..=MAX_LINKS_PER_NODE)?,
             (b"EF_CONSTRUCTION", Some(hnsw)) => {
                 hnsw.ef_construction = reader.count_in(1..=MAX_CANDIDATES)?;
@@ -234,5 +234,7 @@ fn read_vector(reader: &mut DefinitionReader<'_>) -> Result<VectorOptions, Defin
         dimensions: dimensions.ok_or(missing("DIM"))?,
         metric: metric.ok_or(missing("DISTANCE_METRIC"))?,
         hnsw,
+        initial_capacity,
+        block_size,
     })
 }

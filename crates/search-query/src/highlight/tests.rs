@@ -16,8 +16,18 @@ fn render(query: &str, field: FieldId, text: &str, summary: Option<SummaryOption
         close: b"]".into(),
     };
     let highlighter = Highlighter::new(&query, &definition);
-    String::from_utf8(highlighter.render(Some(field), text.as_bytes(), Some(&tags), summary.as_ref()))
-        .unwrap()
+    let output = highlighter.render(english(field, text), Some(&tags), summary.as_ref(), || {
+        Ok::<_, ()>(())
+    });
+    String::from_utf8(output.unwrap()).unwrap()
+}
+
+fn english(field: FieldId, text: &str) -> FieldText<'_> {
+    FieldText {
+        field: Some(field),
+        language: Language::English,
+        text: text.as_bytes(),
+    }
 }
 
 /// Summarizes the text `w0 w1 ... w59`, after substituting each `(position, word)` pair in `replaced`.
@@ -44,6 +54,26 @@ fn matches_follow_the_options_of_the_field() {
         render("ru* -jon @p:john ~%rat%", 0, text, None),
         "Jon  [runs], John [ran]"
     );
+}
+
+#[test]
+fn patterns_and_phrases_without_spaces_mark_only_their_own_characters() {
+    for (query, expected) in [
+        ("北京*", "[北京]的天气"),
+        ("*京*", "北[京]的天气"),
+        ("北京的天*", "我的[北京的天]气，明天"),
+        ("\"北京天气\"", "[北京，天气]，天气"),
+        ("淼犇", "淼，犇和[淼犇]"),
+        ("%计算几%", "几个[计算机]"),
+        ("%天气%", "好[天气]的"),
+        ("%ภาสา%", "สามคนพูด[ภาษา]ไทย"),
+        ("%ประเทส%", "ประตูของ[ประเทศ]ไทย"),
+    ] {
+        assert_eq!(
+            render(query, 0, &expected.replace(['[', ']'], ""), None),
+            expected
+        );
+    }
 }
 
 #[test]
@@ -120,9 +150,10 @@ fn a_chinese_index_splits_only_the_query_words_that_it_splits_in_documents() {
     let query = r"café* | crème\-brûlée | 咖啡".as_bytes();
     let query = parse_query(query, &definition, &QueryOptions::default()).unwrap();
     let (text, tags) = (r"cafés crème\-brûlée 咖啡", HighlightTags::default());
-    let output = Highlighter::new(&query, &definition).render(Some(0), text.as_bytes(), Some(&tags), None);
+    let highlighter = Highlighter::new(&query, &definition);
+    let output = highlighter.render(english(0, text), Some(&tags), None, || Ok::<_, ()>(()));
     assert_eq!(
-        String::from_utf8(output).unwrap(),
+        String::from_utf8(output.unwrap()).unwrap(),
         r"<b>cafés</b> <b>crème\-brûlée</b> <b>咖啡</b>"
     );
 }

@@ -53,12 +53,12 @@ impl<'a> QueryScanner<'a> {
         self.take_while(|byte| byte.is_ascii_whitespace());
     }
 
-    /// Skips whitespace and any punctuation that is not query syntax. A single quote is skipped too, unless
-    /// `single_quotes` is set and the quote has a matching closing quote.
+    /// Skips whitespace, punctuation that is not query syntax, and accents or invisible characters outside a word. A single
+    /// quote is skipped too, unless `single_quotes` is set and the quote has a matching closing quote.
     pub(super) fn skip_separators(&mut self, single_quotes: bool) {
         while let Some(byte) = self.peek() {
             let (bytes, class) = self.separators.classify(self.rest());
-            let has_meaning = !matches!(class, CharacterClass::Space | CharacterClass::Punctuation)
+            let has_meaning = matches!(class, CharacterClass::Letter | CharacterClass::Unspaced(_))
                 || OPERATORS.contains(&byte)
                 || self.rest().starts_with(b"=>")
                 || (byte == b'\'' && single_quotes && self.clone().quoted().is_some());

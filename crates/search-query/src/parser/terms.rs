@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use super::state::{ParsedClause, QueryParser};
 use super::words::union;
 use super::{MAX_WILDCARD_BYTES, QueryParseError};
-use crate::analysis::{fold_case, fold_word, unescape};
+use crate::analysis::{fold_case, fold_word, other_spellings, unescape};
 use crate::schema::{SchemaField, SchemaFieldKind};
 use crate::tree::{QueryNode, TermMatcher, TextFields};
 
@@ -50,24 +50,43 @@ impl<'a> QueryParser<'a> {
             return Ok(Some(self.text_node(matcher)));
         }
         let before = self.scanner.eat_adjacent("*");
+        let is_parameter = self.scanner.peek() == Some(b'$');
         let quoted = self.scanner.quoted();
         let text = match quoted {
-            Some(text) => self.unescape_single_word(text),
+            Some(text) => unescape_ascii(text),
             None => self.word_text()?,
         };
         let stars = TermStars {
             before,
             after: self.scanner.eat_adjacent("*"),
         };
-        match quoted {
-            _ if text.is_empty() && stars == TermStars::NONE => self.empty_text().map(Some),
-            Some(text) if stars == TermStars::NONE => self.quoted_phrase(text),
-            None if stars == TermStars::NONE => self.all_words(&text),
-            _ => {
-                let pattern = self.pattern(fold_word(&text).into(), stars)?;
-                self.or_phrase(pattern, &text, stars)
-            }
+        if text.is_empty() && stars == TermStars::NONE {
+            return self.empty_text().map(Some);
         }
+        let read = |parser: &mut Self, text: &[u8]| match quoted {
+            _ if stars != TermStars::NONE => {
+                let pattern = parser.pattern(whole_term(text), stars)?;
+                parser.or_phrase(pattern, text, stars)
+            }
+            Some(_) => parser.quoted_phrase(text),
+            None if is_parameter => parser.parameter_words(text),
+            None => parser.all_words(text),
+        };
+        let text = quoted.filter(|_| stars == TermStars::NONE).unwrap_or(&text);
+        let (clause, spellings) = (read(self, text)?, other_spellings(text, self.language));
+        if clause.is_none() || spellings.is_empty() {
+            return Ok(clause);
+        }
+        // The spellings are not expanded, because the stem would count several times in a score.
+        let (mut alternatives, outer) = (
+            Vec::from_iter(clause),
+            std::mem::replace(&mut self.verbatim, true),
+        );
+        for spelling in spellings {
+            alternatives.extend(read(self, spelling.as_bytes())?);
+        }
+        self.verbatim = outer;
+        Ok(union(alternatives))
     }
 
     /// Lets `pattern` also match the words of `text` in a row, because a pattern matches only single terms.
@@ -131,15 +150,7 @@ impl<'a> QueryParser<'a> {
         }
         match self.scanner.decimal().unwrap_or_else(|| self.scanner.term_text()) {
             b"" | b"\\" => Err(self.scanner.syntax_error()),
-            word => Ok(self.unescape_single_word(word)),
-        }
-    }
-
-    /// Unescapes `text`, unless it is split into words later, which must see the escapes.
-    fn unescape_single_word(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
-        match self.needs_split(text) {
-            true => Cow::Borrowed(text),
-            false => Cow::Owned(unescape(text)),
+            word => Ok(unescape_ascii(word)),
         }
     }
 
@@ -152,7 +163,7 @@ impl<'a> QueryParser<'a> {
         let text = self.word_text()?;
         self.count(text.len())?;
         (0..distance).try_for_each(|_| self.scanner.expect("%"))?;
-        let pattern = self.text_node(TermMatcher::Fuzzy(fold_word(&text).into(), distance));
+        let pattern = self.text_node(TermMatcher::Fuzzy(whole_term(&text), distance));
         self.or_phrase(pattern, &text, TermStars::NONE)
     }
 
@@ -178,6 +189,22 @@ impl<'a> QueryParser<'a> {
                 matcher,
             },
         }
+    }
+}
+
+/// Unescapes ASCII text. Other text is split into words later, which must see the escapes.
+fn unescape_ascii(text: &[u8]) -> Cow<'_, [u8]> {
+    match text.is_ascii() {
+        true => Cow::Owned(unescape(text)),
+        false => Cow::Borrowed(text),
+    }
+}
+
+/// Returns the result of [`unescape_ascii`], or the value of a parameter, as one term.
+fn whole_term(text: &[u8]) -> Box<[u8]> {
+    match text.is_ascii() {
+        true => fold_word(text).into(),
+        false => fold_word(&unescape(text)).into(),
     }
 }
 

@@ -21,11 +21,12 @@ impl<'a> QueryParser<'a> {
         let count = self.neighbor_count()?;
         let mention = self.field()?;
         let (field, vector) = self.query_vector(&mention)?;
-        let (mut ef_runtime, mut distance_name) = (None, None);
+        let (mut ef_runtime, mut distance_name, mut is_exact) = (None, None, false);
         for option in self.knn_options()? {
             match &option.name[..] {
                 b"as" | b"yield_distance_as" => self.name_distance(&mut distance_name, &option)?,
                 b"ef_runtime" if self.has_graph(field) => ef_runtime = Some(option.positive_integer()?),
+                b"hybrid_policy" if option.value.eq_ignore_ascii_case(b"ADHOC_BF") => is_exact = true,
                 _ => check_tuning_hint(&option)?,
             }
         }
@@ -38,6 +39,7 @@ impl<'a> QueryParser<'a> {
             vector,
             count,
             ef_runtime,
+            is_exact,
             distance_name,
         })
     }
@@ -140,13 +142,10 @@ impl<'a> QueryParser<'a> {
     }
 }
 
-/// Validates an option that only tunes how Redis runs a KNN search. The value is then ignored, because Holdfast chooses
-/// its own search strategy.
+/// Validates an option that allows a KNN search to save work. Holdfast does not use these options.
 fn check_tuning_hint(option: &ClauseAttribute<'_>) -> Result<(), QueryParseError> {
     let is_valid = match &option.name[..] {
-        b"hybrid_policy" => [&b"BATCHES"[..], b"ADHOC_BF"]
-            .iter()
-            .any(|name| option.value.eq_ignore_ascii_case(name)),
+        b"hybrid_policy" => option.value.eq_ignore_ascii_case(b"BATCHES"),
         b"batch_size" => option.positive_integer().is_ok(),
         b"shard_k_ratio" => option.number().is_ok_and(|ratio| ratio > 0.0 && ratio <= 1.0),
         _ => return Err(invalid_option(option)),

@@ -4,11 +4,12 @@
 //! Must not know: the query syntax.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::state::{ParsedClause, QueryParser};
 use super::terms::{TermStars, is_phonetic};
 use super::{MAX_QUERY_ELEMENTS, QueryParseError};
-use crate::analysis::{QueryWord, fold_word, has_unicode_boundary, query_words, stem};
+use crate::analysis::{QueryWord, fold_word, has_word_boundary, next_word_boundary, query_words, stem};
 use crate::tree::{Proximity, QueryNode, TermMatcher};
 
 type ParsedNode = Result<QueryNode, QueryParseError>;
@@ -16,22 +17,33 @@ type ParsedNode = Result<QueryNode, QueryParseError>;
 impl QueryParser<'_> {
     /// Returns the node for an unquoted `text`, which requires all of its words.
     pub(super) fn all_words(&mut self, text: &[u8]) -> ParsedClause {
-        let words = self.split(text)?;
-        let is_compound = words.len() > 1;
-        let mut children = Vec::new();
-        for word in words {
-            self.count(word.term.len())?;
-            if !self.is_stop_word(&word) {
-                children.push(self.expanded_word(word)?);
+        let (words, proximity) = (self.split(text)?, self.default_proximity());
+        let compounds = self.find_compounds(text)?;
+        let mut readings = Vec::new();
+        // SLOP counts a union as one word, so the second reading may miss the text itself.
+        if compounds.is_empty() || proximity.is_some() {
+            readings.extend(intersection(self.expanded_words(words)?, proximity));
+        }
+        if !compounds.is_empty() {
+            let (mut children, mut at) = (Vec::new(), 0);
+            for compound in compounds {
+                children.extend(self.expanded_words(self.words_of(&text[at..compound.start])?)?);
+                at = compound.end;
+                children.extend(self.compound_or_synonyms(&text[compound])?);
             }
+            children.extend(self.expanded_words(self.words_of(&text[at..])?)?);
+            readings.extend(intersection(children, proximity));
         }
-        let node = intersection(children, self.default_proximity());
-        if !is_compound {
-            return Ok(node);
-        }
-        let mut alternatives = Vec::from_iter(node);
-        for synonym in self.synonyms_of(&fold_word(text))? {
-            alternatives.extend(self.phrase(&synonym, TermStars::NONE)?);
+        Ok(union(readings))
+    }
+
+    /// Returns the node for the value of a parameter. As in Redis, `é-a` also matches a document with `é\-a`.
+    pub(super) fn parameter_words(&mut self, value: &[u8]) -> ParsedClause {
+        let mut alternatives = Vec::from_iter(self.all_words(value)?);
+        let has_only_punctuation =
+            value.iter().any(u8::is_ascii_punctuation) && !value.iter().any(u8::is_ascii_whitespace);
+        if has_only_punctuation && !alternatives.is_empty() && self.needs_split(value) {
+            alternatives.push(self.text_node(TermMatcher::Exact(fold_word(value).into())));
         }
         Ok(union(alternatives))
     }
@@ -64,10 +76,8 @@ impl QueryParser<'_> {
     /// Returns the node for a quoted `text`, in which ASCII punctuation separates words too.
     pub(super) fn quoted_phrase(&mut self, text: &[u8]) -> ParsedClause {
         self.count(text.len())?;
-        let words =
-            query_words(text, self.definition, MAX_QUERY_ELEMENTS).ok_or(QueryParseError::TooLarge)?;
         let mut children = Vec::new();
-        for word in words {
+        for word in self.words_of(text)? {
             if !self.is_stop_word(&word) {
                 children.push(self.exact_word(word)?);
             }
@@ -75,9 +85,9 @@ impl QueryParser<'_> {
         Ok(intersection(children, Some(Proximity::PHRASE)))
     }
 
-    /// Returns `true` if the unescaped `text` must be split before it can be compared with terms.
+    /// Returns `true` if `text` must be split before it can be compared with terms.
     pub(super) fn needs_split(&self, text: &[u8]) -> bool {
-        has_unicode_boundary(text, &self.definition.separators)
+        !text.is_ascii() && has_word_boundary(text, &self.definition.separators)
     }
 
     pub(super) fn default_proximity(&self) -> Option<Proximity> {
@@ -89,16 +99,20 @@ impl QueryParser<'_> {
         })
     }
 
-    /// Splits a text that [`Self::needs_split`]. Any other text is one word, even with ASCII punctuation.
+    /// Splits `text` like a document. As in Redis, ASCII text is one word, even with punctuation or spaces.
     fn split(&self, text: &[u8]) -> Result<Vec<QueryWord>, QueryParseError> {
-        if self.needs_split(text) {
-            return query_words(text, self.definition, MAX_QUERY_ELEMENTS).ok_or(QueryParseError::TooLarge);
+        match text.is_ascii() {
+            true => Ok(vec![QueryWord::whole(fold_word(text).into())]),
+            false => self.words_of(text),
         }
-        Ok(vec![QueryWord::whole(fold_word(text).into())])
+    }
+
+    fn words_of(&self, text: &[u8]) -> Result<Vec<QueryWord>, QueryParseError> {
+        query_words(text, self.definition, MAX_QUERY_ELEMENTS).ok_or(QueryParseError::TooLarge)
     }
 
     fn is_stop_word(&self, word: &QueryWord) -> bool {
-        !self.options.keep_stop_words && self.definition.stop_words.contains(&word.term)
+        !self.options.keep_stop_words && !word.is_attached && self.definition.stop_words.contains(&word.term)
     }
 
     fn exact_word(&mut self, word: QueryWord) -> ParsedNode {
@@ -112,6 +126,67 @@ impl QueryParser<'_> {
             .into_iter()
             .map(|term| self.text_node(TermMatcher::Exact(term)));
         Ok(intersection(children.collect(), Some(Proximity::WORD)).unwrap_or(QueryNode::Nothing))
+    }
+
+    /// Returns the ranges of `text` that have synonyms and are not a single term, such as `数据库`. Prefers longer ones.
+    fn find_compounds(&mut self, text: &[u8]) -> Result<Vec<Range<usize>>, QueryParseError> {
+        let synonyms = self
+            .options
+            .synonyms
+            .filter(|synonyms| !self.verbatim && !synonyms.is_empty());
+        let Some(synonyms) = synonyms.filter(|_| self.needs_split(text)) else {
+            return Ok(Vec::new());
+        };
+        let (mut compounds, mut start) = (Vec::new(), 0);
+        let separators = &self.definition.separators;
+        while start < text.len() {
+            let (mut end, mut longest) = (start, None);
+            while end < text.len() {
+                end = next_word_boundary(text, end, separators);
+                self.count(end - start)?;
+                let folded = fold_word(&text[start..end]);
+                if !synonyms.has_prefix(&folded) {
+                    break;
+                }
+                if synonyms.members(&folded).next().is_some() {
+                    longest = Some(start..end);
+                }
+            }
+            let words = self.words_of(&text[longest.clone().unwrap_or_default()])?;
+            let longest =
+                longest.filter(|_| words.len() > 1 || words.iter().any(|word| !word.parts.is_empty()));
+            start = longest
+                .as_ref()
+                .map_or_else(|| next_word_boundary(text, start, separators), |range| range.end);
+            compounds.extend(longest);
+        }
+        Ok(compounds)
+    }
+
+    fn compound_or_synonyms(&mut self, compound: &[u8]) -> ParsedClause {
+        let words = self.words_of(compound)?;
+        let has_several_words = words.len() > 1;
+        let mut alternatives = Vec::from_iter(intersection(
+            self.expanded_words(words)?,
+            self.default_proximity(),
+        ));
+        if has_several_words {
+            for synonym in self.synonyms_of(&fold_word(compound))? {
+                alternatives.extend(self.phrase(&synonym, TermStars::NONE)?);
+            }
+        }
+        Ok(union(alternatives))
+    }
+
+    fn expanded_words(&mut self, words: Vec<QueryWord>) -> Result<Vec<QueryNode>, QueryParseError> {
+        let mut nodes = Vec::new();
+        for word in words {
+            self.count(word.term.len())?;
+            if !self.is_stop_word(&word) {
+                nodes.push(self.expanded_word(word)?);
+            }
+        }
+        Ok(nodes)
     }
 
     /// Returns the node for a word with its stem, synonyms and sound, unless the query is verbatim.

@@ -1,10 +1,11 @@
 //! The checks of the fuzz targets. `fuzz/` and the quick test in `main.rs` share them.
 
+use std::convert::Infallible;
 use std::sync::LazyLock;
 
 use holdfast_search_query::analysis::Language;
 use holdfast_search_query::explain::explain;
-use holdfast_search_query::highlight::{HighlightTags, Highlighter, SummaryOptions};
+use holdfast_search_query::highlight::{FieldText, HighlightTags, Highlighter, SummaryOptions};
 use holdfast_search_query::parser::{QueryOptions, parse_query};
 use holdfast_search_query::schema::{IndexDefinition, SchemaFieldKind};
 use holdfast_search_query::tree::QueryNode;
@@ -35,12 +36,22 @@ pub fn query(data: &[u8]) {
                 open: Vec::new(),
                 close: Vec::new(),
             };
-            assert_eq!(highlighter.render(Some(1), text, Some(&no_tags), None), text);
+            let render = |field, summary| {
+                let value = FieldText {
+                    field: Some(field),
+                    language: query.language,
+                    text,
+                };
+                let Ok(output) =
+                    highlighter.render(value, Some(&no_tags), summary, || Ok::<_, Infallible>(()));
+                output
+            };
+            assert_eq!(render(1, None), text);
             let summary = SummaryOptions {
                 context_words: usize::from(selector >> 5),
                 ..SummaryOptions::default()
             };
-            highlighter.render(Some(0), text, Some(&no_tags), Some(&summary));
+            render(0, Some(&summary));
         }
         Err(error) => assert!(!error.to_string().contains(['\r', '\n'])),
     }

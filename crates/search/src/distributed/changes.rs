@@ -1,19 +1,21 @@
-//! Changes the catalog on all cluster nodes, either for a client's command or because a TEMPORARY index has expired.
+//! Changes the catalog on all cluster nodes, for a client's command, after a flush, or because a TEMPORARY index has expired.
 //!
 //! Must not know: how nodes agree.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::{Arc, Weak};
 
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
+use holdfast_engine::wait::WaitReason;
 use holdfast_resp::ModuleStyle;
 
 use super::tasks::{NodeWork, decode_all};
-use super::{SearchCluster, cannot_wait, reply_later};
+use super::{AskTerms, SearchCluster, cannot_wait, reply_later};
 use crate::catalog::SearchCatalog;
 use crate::change::{CatalogChange, CatalogOperation};
 use crate::draft::ChangeOutcome;
 use crate::entries::{CatalogEntries, CatalogEntryKind, IndexRecord};
+use crate::keeper::CatalogKeeper;
 use crate::live::LiveIndex;
 use crate::service::SearchService;
 
@@ -40,6 +42,36 @@ pub(crate) fn define(
     })
 }
 
+/// Drops `flushed` from the catalog, because a client of the standalone port has flushed the indexed database. Only the
+/// owner of slot 0 does so. It runs all FT commands of such clients, and makes them wait meanwhile.
+pub(crate) fn drop_after_flush(keeper: &Weak<CatalogKeeper>, flushed: &CatalogEntries) {
+    let Some(keeper) = keeper.upgrade().filter(|_| !flushed.is_empty()) else {
+        return;
+    };
+    let Some(cluster) = keeper
+        .cluster()
+        .filter(|cluster| !cluster.foreign_slots().0.contains(0))
+    else {
+        return;
+    };
+    let flushed = flushed.clone();
+    let edit = move |entries: &CatalogEntries| {
+        let mut entries = entries.clone();
+        entries.retain(|name, entry| flushed.get(name) != Some(entry));
+        Ok(ChangeOutcome { entries, count: None })
+    };
+    keeper.pending_drops.fetch_add(1, SeqCst);
+    holdfast_base_threads::control::spawn(async move {
+        if let Err(ServerError(error)) = cluster.define(Box::new(edit)).await {
+            tracing::warn!("The search indexes were emptied, but not dropped. Repeat the flush: {error}");
+        }
+        keeper.pending_drops.fetch_sub(1, SeqCst);
+        if let Some(engine) = keeper.engine.upgrade() {
+            engine.waits.wake(WaitReason::Cluster);
+        }
+    });
+}
+
 /// Drops a TEMPORARY index with its keys, unless another primary has used it recently.
 pub(crate) fn expire(service: &Arc<SearchService>, cluster: &Arc<dyn SearchCluster>, index: &Arc<LiveIndex>) {
     if index.contents.is_expiring.swap(true, Relaxed) {
@@ -59,7 +91,10 @@ async fn drop_if_idle(
     cluster: Arc<dyn SearchCluster>,
     index: &Arc<LiveIndex>,
 ) -> Result<(), ServerError> {
-    let idle_times_ms: Vec<i64> = decode_all(NodeWork::IdleTime.ask(&cluster, index, None, None).await?)?;
+    let results = NodeWork::IdleTime
+        .ask(&cluster, index, AskTerms::default(), None)
+        .await?;
+    let idle_times_ms: Vec<i64> = decode_all(results.parts)?;
     let now_ms = service.engine.steady_ms();
     for idle_ms in idle_times_ms {
         index
@@ -101,7 +136,9 @@ async fn commit(
 ) -> Result<ChangeOutcome, ServerError> {
     let (_, deletes_keys) = change.operation.indexes();
     if let (true, [(_, Some(index))]) = (deletes_keys, &indexes[..]) {
-        NodeWork::DeleteKeys.ask(&cluster, index, None, None).await?;
+        NodeWork::DeleteKeys
+            .ask(&cluster, index, AskTerms::default(), None)
+            .await?;
     }
     let edit = move |entries: &CatalogEntries| {
         let outcome = change

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::SearchCluster;
+use super::{AskTerms, NodeResults, SearchCluster};
 use crate::backfill;
 use crate::live::{BEFORE_ANY_EXPIRY_MS, LiveIndex};
 use crate::report::IndexReport;
@@ -44,7 +44,7 @@ pub struct NodeScope {
 #[derive(Debug)]
 pub enum NodeRefusal {
     /// The index is being built. The caller should pass the same task again when
-    /// [`WaitReason::Index`](holdfast_engine::wait::WaitReason::Index) is woken, or at this time, when the task fails.
+    /// [`WaitReason::Index`](holdfast_engine::wait::WaitReason::Index) is woken, or at this time, when the wait ends.
     Building(Instant),
     /// A retry may succeed, possibly on a different node. The text completes the sentence "The node ...".
     Retry(String),
@@ -70,6 +70,8 @@ pub(super) enum NodeWork {
     Query(ForwardedQuery, Option<SearchStatistics>),
     /// `IndexReport`
     Report,
+    /// `IndexReport`, with only the progress of the build. Replicas perform it.
+    Progress,
     /// `()`
     DeleteKeys,
     /// `i64`: the time since the index was last used, in ms.
@@ -108,23 +110,28 @@ impl NodeScope {
 }
 
 impl NodeWork {
-    /// Runs this work on all primaries, and returns their encoded results. Killing `client` stops a query.
+    /// Runs this work on all primaries or all replicas, and returns their encoded results. Killing `client` stops a query.
     pub(super) async fn ask(
         self,
         cluster: &Arc<dyn SearchCluster>,
         index: &LiveIndex,
-        deadline: Option<Instant>,
+        mut terms: AskTerms,
         client: Option<&Arc<Client>>,
-    ) -> Result<Vec<Bytes>, ServerError> {
-        let task = NodeTask {
+    ) -> Result<NodeResults, ServerError> {
+        let is_for_replicas = matches!(self, Self::Progress);
+        let task = encode(&NodeTask {
             index: index.definition.name.to_string(),
             index_id: index.id,
             work: self,
-        };
-        let deadline = deadline.and_then(|deadline| deadline.checked_add(TRANSFER_TIME));
-        Arc::clone(cluster)
-            .ask_primaries(encode(&task), deadline, client.cloned())
-            .await
+        });
+        terms.deadline = terms
+            .deadline
+            .and_then(|deadline| deadline.checked_add(TRANSFER_TIME));
+        let cluster = Arc::clone(cluster);
+        match is_for_replicas {
+            true => cluster.ask_replicas(task, terms).await,
+            false => cluster.ask_primaries(task, terms, client.cloned()).await,
+        }
     }
 }
 
@@ -150,7 +157,11 @@ impl SearchService {
     pub fn answer(&self, task: &[u8], scope: &NodeScope) -> Result<Bytes, NodeRefusal> {
         let invalid = |_| NodeRefusal::Failed("ERR Another node sent an invalid request".to_owned());
         let task: NodeTask = postcard::from_bytes(task).map_err(invalid)?;
-        let catalog = self.catalog();
+        let catalog = if matches!(task.work, NodeWork::Progress) {
+            self.catalog() // a replica that loads its data may hold all shards
+        } else {
+            self.keeper.settled_catalog(&self.engine)?
+        };
         let index = catalog.index_named(task.index.as_bytes());
         let index = index.filter(|index| index.id == task.index_id);
         let index = index.ok_or_else(|| NodeRefusal::Failed(format!("{}: no such index", task.index)))?;
@@ -163,6 +174,7 @@ impl SearchService {
             excluded_slots: Some(Arc::clone(&scope.excluded_slots)),
             statistics,
             is_only_node: false,
+            lookup: None,
         };
         let requester = QueryRequester::Coordinator(scope.cancelled.clone());
         let result = match &task.work {
@@ -183,6 +195,7 @@ impl SearchService {
             NodeWork::Report => {
                 encode(&IndexReport::of(index).with_documents(count(index, scope, &deadline)?))
             }
+            NodeWork::Progress => encode(&IndexReport::of(index).only_progress()),
             NodeWork::DeleteKeys => encode(&self.delete_keys_and_wait(index)?),
             NodeWork::IdleTime => {
                 encode(&(self.engine.steady_ms() - index.contents.last_used_ms.load(Relaxed)))
@@ -191,8 +204,7 @@ impl SearchService {
         Ok(Bytes::from_owner(self.query_memory.hold(result)))
     }
 
-    /// Parses a forwarded query, or refuses it until the index's initial scan is complete. A standalone server does not
-    /// wait for that scan, but a cluster node may have installed the index long after FT.CREATE returned.
+    /// Parses a forwarded query, or refuses it while it must wait for a build.
     fn prepare(
         &self,
         index: &Arc<LiveIndex>,
@@ -200,20 +212,19 @@ impl SearchService {
         scope: &NodeScope,
     ) -> Result<QueryRequest, NodeRefusal> {
         index.reset_idle_time();
-        backfill::assist(&self.engine, &self.catalog(), index, None);
-        if !index.has_all_keys() {
-            return Err(match scope.time_left() {
-                Duration::ZERO => NodeRefusal::Failed(index.incomplete_error().0),
-                _ => NodeRefusal::Building(scope.deadline),
-            });
-        }
         let arguments: Vec<&[u8]> = query.arguments.iter().map(Vec::as_slice).collect();
-        Ok(QueryRequest::parse(
-            Arc::clone(index),
-            query.settings,
-            &query.name,
-            &arguments,
-        )?)
+        let query = QueryRequest::parse(Arc::clone(index), query.settings, &query.name, &arguments)?;
+        if query.needs_build() {
+            backfill::assist(&self.engine, &self.catalog(), index, None);
+        }
+        if !query.needs_build() {
+            return Ok(query);
+        }
+        match scope.time_left().saturating_sub(query.reserved_time()) {
+            Duration::ZERO if query.accepts_incomplete_index() => Ok(query),
+            Duration::ZERO => Err(NodeRefusal::Failed(index.incomplete_error().0)),
+            wait => Err(NodeRefusal::Building(Instant::now() + wait)),
+        }
     }
 
     fn delete_keys_and_wait(&self, index: &Arc<LiveIndex>) -> Result<(), NodeRefusal> {
@@ -226,7 +237,7 @@ impl SearchService {
 
 impl From<QueryError> for NodeRefusal {
     fn from(error: QueryError) -> Self {
-        if matches!(error, QueryError::IndexDropped) {
+        if matches!(error, QueryError::IndexReplaced) {
             return Self::Retry("replaced the index during the query".to_owned());
         }
         Self::Failed(error.to_string())

@@ -2,6 +2,8 @@
 //!
 //! Must not know: documents.
 
+use std::borrow::Cow;
+
 use holdfast_resp::{ModuleStyle, Reply};
 use holdfast_search_query::schema::{IndexDefinition, SchemaField, SchemaFieldKind, VectorOptions};
 
@@ -9,7 +11,7 @@ use crate::style::{begin_pairs, uses_maps};
 
 /// A part of the reply.
 pub(super) enum InfoNode<'a> {
-    Text(&'a [u8]),
+    Text(Cow<'a, [u8]>),
     Int(u64),
     Double(f64),
     /// A number from 0 to 1, sent as a string with six decimals.
@@ -22,7 +24,13 @@ type InfoPairs<'a> = Vec<(&'static str, InfoNode<'a>)>;
 
 impl<'a> From<&'a str> for InfoNode<'a> {
     fn from(text: &'a str) -> Self {
-        Self::Text(text.as_bytes())
+        text.as_bytes().into()
+    }
+}
+
+impl<'a> From<&'a [u8]> for InfoNode<'a> {
+    fn from(text: &'a [u8]) -> Self {
+        Self::Text(Cow::Borrowed(text))
     }
 }
 
@@ -69,6 +77,9 @@ pub(super) fn describe<'a>(definition: &'a IndexDefinition, reply: &Reply) -> In
         ("index_definition", InfoNode::Map(covered_keys(definition))),
         ("attributes", InfoNode::Array(fields.collect())),
     ];
+    if let Some(characters) = definition.separators.custom() {
+        pairs.push(("punctuation", InfoNode::Text(characters.into_bytes().into())));
+    }
     if definition.min_stem_characters > 0 {
         pairs.push((
             "min_stem_size",
@@ -78,7 +89,7 @@ pub(super) fn describe<'a>(definition: &'a IndexDefinition, reply: &Reply) -> In
     if let Some(words) = definition.stop_words.custom() {
         pairs.push((
             "stopwords_list",
-            InfoNode::Array(words.iter().map(|word| InfoNode::Text(word)).collect()),
+            InfoNode::Array(words.iter().map(|word| word[..].into()).collect()),
         ));
     }
     pairs
@@ -87,7 +98,7 @@ pub(super) fn describe<'a>(definition: &'a IndexDefinition, reply: &Reply) -> In
 fn covered_keys(definition: &IndexDefinition) -> InfoPairs<'_> {
     let prefixes = match &definition.prefixes[..] {
         [] => vec!["".into()],
-        prefixes => prefixes.iter().map(|prefix| InfoNode::Text(prefix)).collect(),
+        prefixes => prefixes.iter().map(|prefix| prefix[..].into()).collect(),
     };
     // Use the shortest decimal form. Widening the float would turn 0.1 into 0.10000000149.
     let score = definition.score.to_string().parse().unwrap_or_default();
@@ -120,7 +131,7 @@ fn attribute<'a>(field: &'a SchemaField, reply: &Reply) -> InfoNode<'a> {
     ];
     match &field.kind {
         SchemaFieldKind::Text(text) => pairs.push(("WEIGHT", InfoNode::Double(text.weight))),
-        SchemaFieldKind::Tag(tag) => pairs.push(("SEPARATOR", InfoNode::Text(tag.separator.as_slice()))),
+        SchemaFieldKind::Tag(tag) => pairs.push(("SEPARATOR", tag.separator.as_slice().into())),
         SchemaFieldKind::Vector(vector) => pairs.extend(vector_options(vector)),
         SchemaFieldKind::Numeric | SchemaFieldKind::Geo => {}
     }
@@ -147,20 +158,23 @@ fn valkey_options(field: &SchemaField) -> InfoPairs<'static> {
         SchemaFieldKind::Numeric | SchemaFieldKind::Geo => Vec::new(),
         SchemaFieldKind::Vector(vector) => {
             let mut algorithm = vec![("name", vector.hnsw.map_or("FLAT", |_| "HNSW").into())];
-            if let Some(hnsw) = vector.hnsw {
-                let numbers = [
-                    ("m", hnsw.m),
-                    ("ef_construction", hnsw.ef_construction),
-                    ("ef_runtime", hnsw.ef_runtime),
-                ];
-                algorithm.extend(numbers.map(|(name, number)| (name, InfoNode::Int(number as u64))));
-            }
-            let index = vec![
+            algorithm.extend(hnsw_options(vector, "m"));
+            algorithm.extend(
+                vector
+                    .block_size
+                    .map(|size| ("block_size", InfoNode::Int(size as u64))),
+            );
+            let mut index = vec![
                 ("dimensions", InfoNode::Int(vector.dimensions as u64)),
                 ("distance_metric", vector.metric.name().into()),
                 ("data_type", vector.component.name().into()),
                 ("algorithm", InfoNode::Map(algorithm)),
             ];
+            index.extend(
+                vector
+                    .initial_capacity
+                    .map(|count| ("capacity", InfoNode::Int(count as u64))),
+            );
             return vec![("index", InfoNode::Map(index))];
         }
     };
@@ -175,15 +189,22 @@ fn vector_options(vector: &VectorOptions) -> InfoPairs<'static> {
         ("dim", InfoNode::Int(vector.dimensions as u64)),
         ("distance_metric", vector.metric.name().into()),
     ];
-    if let Some(hnsw) = vector.hnsw {
-        let numbers = [
-            ("M", hnsw.m),
+    pairs.extend(hnsw_options(vector, "M"));
+    pairs
+}
+
+/// Returns the options of a field's graph, if it has one. The two reply styles differ in `name_of_m`.
+fn hnsw_options(vector: &VectorOptions, name_of_m: &'static str) -> InfoPairs<'static> {
+    let numbers = vector.hnsw.into_iter().flat_map(|hnsw| {
+        [
+            (name_of_m, hnsw.m),
             ("ef_construction", hnsw.ef_construction),
             ("ef_runtime", hnsw.ef_runtime),
-        ];
-        pairs.extend(numbers.map(|(name, number)| (name, InfoNode::Int(number as u64))));
-    }
-    pairs
+        ]
+    });
+    numbers
+        .map(|(name, number)| (name, InfoNode::Int(number as u64)))
+        .collect()
 }
 
 fn field_flags(field: &SchemaField) -> Vec<InfoNode<'static>> {

@@ -97,7 +97,7 @@ impl<'a> SharedArguments<'a> {
             b"LOCALONLY" => self.is_local = true,
             b"ALLSHARDS" => self.returns_on_timeout = false,
             b"SOMESHARDS" => self.returns_on_timeout = true,
-            // Every reply is consistent.
+            // Each primary installs the coordinator's definitions before it answers, so every reply is consistent.
             b"CONSISTENT" | b"INCONSISTENT" => {}
             // Every reply has the exact count.
             b"WITHCOUNT" | b"WITHOUTCOUNT" => {}

@@ -2,11 +2,9 @@
 //!
 //! Must not know: locks, any single command.
 
-use std::ops::ControlFlow;
-
 use holdfast_search_aggregate::RowValue;
 use holdfast_search_index::{FieldInput, SearchHit, SourceDocument, StoredValue};
-use holdfast_search_query::analysis::tokenize;
+use holdfast_search_query::analysis::try_tokenize;
 use holdfast_search_query::schema::{IndexDefinition, SchemaFieldKind};
 use holdfast_search_query::tree::ParsedQuery;
 use holdfast_storage::data::Collection;
@@ -56,6 +54,7 @@ impl RowBuilder<'_> {
             score: hit.score,
             distance: hit.distances.first().copied().flatten().unwrap_or(0.0),
             values: self.layout.sources.iter().map(read).collect::<Result<_, _>>()?,
+            language: document.map_or(self.definition.language, |document| document.indexed.language),
             ..DocumentRow::default()
         };
         if let Some(source) = &self.layout.sort_source {
@@ -208,14 +207,19 @@ impl RowBuilder<'_> {
                 };
                 for text in texts(&document.fields[field]) {
                     self.allowance.check_time()?;
-                    tokenize(text, self.definition, |token| {
-                        let matches = matcher.matches_in_field(&token.term, options, self.query.language);
+                    try_tokenize(text, self.definition, |token| {
+                        let matches = matcher.matches_in_field(
+                            &token.term,
+                            options,
+                            self.query.language,
+                            document.language,
+                        );
                         if matches && found.len() < MAX_MATCHED_TERMS {
                             let term = RowValue::Bytes(token.term.into_owned());
                             found.extend((!found.contains(&term)).then_some(term));
                         }
-                        ControlFlow::Continue(())
-                    });
+                        self.allowance.charge(0)
+                    })?;
                 }
             }
         }

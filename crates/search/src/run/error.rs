@@ -21,6 +21,9 @@ pub enum QueryError {
     /// The options contradict each other or the index's definition.
     #[error("{0}")]
     Invalid(&'static str),
+    /// A document cannot be read from disk.
+    #[error(transparent)]
+    Unreadable(#[from] holdfast_storage::cold::ColdError),
     /// SCORER names an unknown function.
     #[error("No such scorer {0}")]
     UnknownScorer(String),
@@ -67,9 +70,10 @@ pub enum QueryError {
     /// A key of this shard has changed, and its old value was not kept. The query must run again.
     #[error("A key has changed during the query")]
     KeyChanged(u16),
-    /// The index was dropped, or its database was replaced. The command must look up the index again.
-    #[error("The index was dropped during the query")]
-    IndexDropped,
+    /// The index was dropped or redefined, its alias has moved, or its database was replaced. The command must look up
+    /// the index again.
+    #[error("The index was replaced during the query")]
+    IndexReplaced,
     /// The connection of the query's client is closing.
     #[error("The query was stopped because its client was killed")]
     Killed,

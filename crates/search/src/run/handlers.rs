@@ -6,19 +6,22 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
+use holdfast_engine::wait::WaitReason;
 use holdfast_resp::ModuleStyle;
+use holdfast_search_index::QueryDeadline;
 use holdfast_search_query::explain::explain;
 
 use super::arguments::{QueryEnvironment, SharedArguments};
 use super::cursors::{CursorOptions, QueryCursor};
 use super::error::{QueryError, QueryReader};
-use super::local::QueryScope;
+use super::local::{IndexLookup, QueryScope};
 use super::meter::QueryRequester;
+use super::reply::QueryWarnings;
 use super::request::QueryRequest;
 use super::search;
 use super::settings::QuerySettings;
-use crate::SearchService;
 use crate::distributed::queries;
+use crate::{SearchService, backfill};
 
 impl From<QueryError> for ServerError {
     fn from(error: QueryError) -> Self {
@@ -32,20 +35,23 @@ pub(super) fn query(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> ServerResult {
+    let mut first_deadline = None;
     loop {
-        if let Some(flow) = try_query(service, request, args)? {
+        if let Some(flow) = try_query(service, request, args, &mut first_deadline)? {
             return Ok(flow);
         }
     }
 }
 
-/// Runs a query command. Returns `None` if its index was dropped or replaced in the meantime.
+/// Runs a query command. Returns `None` if its index was replaced in the meantime. `first_deadline` is set by the first
+/// such attempt, and no attempt starts after it.
 fn try_query(
     service: &Arc<SearchService>,
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
+    first_deadline: &mut Option<QueryDeadline>,
 ) -> Result<Option<Flow>, ServerError> {
-    let index = service.open_index(request, args, 1)?;
+    let (index, catalog) = service.open_index(request, args, 1)?;
     let settings = settings_for(service, request);
     let arguments: Vec<_> = args.from(2).collect();
     let query = QueryRequest::parse(index, settings, request.entry.spec.name, &arguments)?;
@@ -54,7 +60,7 @@ fn try_query(
     {
         return queries::query(service, cluster, request, args, query).map(Some);
     }
-    if let Some(flow) = service.wait_for_rebuild(request, query.index(), query.time_limit())? {
+    if let Some(flow) = wait_for_build(service, request, &query)? {
         return Ok(Some(flow));
     }
     let client = &request.session.client;
@@ -71,20 +77,56 @@ fn try_query(
                     .map(|cluster| cluster.foreign_slots().0),
                 statistics: None,
                 is_only_node: true,
+                lookup: Some(IndexLookup {
+                    catalog: &catalog,
+                    name: args.get(1),
+                    reads_dictionaries: query.reads_dictionaries(),
+                }),
             });
             // The query may have seen any write, and even its error may depend on one. The reply therefore waits until
             // every write that was logged so far is durable.
             request
                 .w
                 .record_read_dependency(service.engine.log.last_change_offset());
-            query.finish(service, client, vec![result?], &mut request.w.reply)
+            if matches!(result, Err(QueryError::IndexReplaced)) {
+                first_deadline.get_or_insert_with(|| query.deadline()).check()?;
+            }
+            query.finish(
+                (service, &catalog),
+                client,
+                vec![result?],
+                QueryWarnings::default(),
+                &mut request.w.reply,
+            )
         },
     );
-    if matches!(answered, Err(QueryError::IndexDropped)) {
+    if matches!(answered, Err(QueryError::IndexReplaced)) {
         return Ok(None);
     }
     answered.map_err(|error| query.explain_timeout(error.into()))?;
     Ok(Some(Flow::Continue))
+}
+
+/// Makes a query wait for the build of its index. Returns `None` if the query can run. Otherwise the handler must return
+/// the `Flow`, which runs the command again later. Fails if the query can neither wait any longer nor run.
+fn wait_for_build(
+    service: &SearchService,
+    request: &mut ServerRequest<'_, '_>,
+    query: &QueryRequest,
+) -> Result<Option<Flow>, ServerError> {
+    if let Some(locked) = request.locked.as_deref().filter(|_| query.needs_build()) {
+        backfill::assist(&service.engine, &service.catalog(), query.index(), Some(locked));
+    }
+    if !query.needs_build() {
+        return Ok(None);
+    }
+    let limit = query
+        .time_limit()
+        .map(|limit| limit.saturating_sub(query.reserved_time()));
+    match request.wait(WaitReason::Index, limit) {
+        None if !query.accepts_incomplete_index() => Err(query.index().incomplete_error()),
+        flow => Ok(flow),
+    }
 }
 
 /// Handles FT.EXPLAIN.
@@ -154,7 +196,7 @@ fn explanation(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> Result<String, ServerError> {
-    let index = service.open_index(request, args, 1)?;
+    let (index, _) = service.open_index(request, args, 1)?;
     let settings = settings_for(service, request);
     let arguments: Vec<_> = args.from(2).collect();
     let mut shared = SharedArguments::new(QueryEnvironment::of(&index, &settings));
@@ -169,7 +211,7 @@ fn take_cursor(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> Result<(u64, QueryCursor), ServerError> {
-    let index = service.open_index(request, args, 2)?;
+    let (index, _) = service.open_index(request, args, 2)?;
     let id = args.int(3).ok().and_then(|id| u64::try_from(id).ok());
     let id = id.ok_or(QueryError::Invalid("Bad cursor ID"))?;
     let cursor = service.cursors.take(id, &index);

@@ -12,10 +12,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
 use holdfast_engine::Engine;
+use holdfast_engine::cold::command::read_keys;
 use holdfast_search_index::{
     IndexView, QueryDeadline, ScoreExplanation, SearchHit, SearchHits, SearchPlan, SearchStatistics,
     StoredValue,
 };
+use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::{KeyHash, Locked};
 use roaring::RoaringBitmap;
 
@@ -30,8 +32,9 @@ use super::rows::{DocumentRow, DocumentRows};
 use super::settings::QuerySettings;
 use super::tree::distance_names;
 use crate::SearchService;
+use crate::catalog::SearchCatalog;
 use crate::history::KeyHistory;
-use crate::live::{LiveIndex, find_entry};
+use crate::live::{INDEXED_DB, LiveIndex, find_entry};
 use crate::service::CATALOG_SHARD;
 
 /// Number of hits per batch, for queries that process rows in batches instead of keeping them all.
@@ -59,6 +62,17 @@ pub struct QueryScope<'a, 'k> {
     pub statistics: Option<&'a SearchStatistics>,
     /// True if no other node contributes results. This node can then skip loading the rows before the LIMIT offset.
     pub is_only_node: bool,
+    /// How the command has found its index. `None` if another node has chosen the index.
+    pub(crate) lookup: Option<IndexLookup<'a>>,
+}
+
+/// What a query has read from the catalog. It must still hold when the query opens its first view.
+#[derive(Debug)]
+pub(crate) struct IndexLookup<'a> {
+    pub catalog: &'a SearchCatalog,
+    /// The name or alias in the command.
+    pub name: &'a [u8],
+    pub reads_dictionaries: bool,
 }
 
 /// One query on one node.
@@ -118,7 +132,8 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         Ok(self.view.insert(view))
     }
 
-    /// Opens a view. Waits for a transaction that has committed a part of its changes for a query of its own.
+    /// Opens a view. Waits for a transaction that has committed a part of its changes for a query of its own. Fails if the
+    /// view is newer than the definition with which the query was parsed.
     fn open_view(&self) -> Result<IndexView<'a>, QueryError> {
         let (documents, partial_commits) = (self.live.documents(), &self.live.contents.partial_commits);
         if self.scope.locked.is_some() {
@@ -132,13 +147,21 @@ impl<'a, 'k> LocalRun<'a, 'k> {
                 partial_commits.store(before, SeqCst);
             }
             let view = documents.view(self.scope.deadline)?;
-            if self.live.is_dropped() {
-                return Err(QueryError::IndexDropped);
+            if self.live.is_dropped() || (!self.has_had_view && self.is_lookup_outdated()) {
+                return Err(QueryError::IndexReplaced);
             }
             if partial_commits.load(SeqCst) == before {
                 return Ok(view);
             }
         }
+    }
+
+    fn is_lookup_outdated(&self) -> bool {
+        let current = self.scope.service.catalog();
+        (self.scope.lookup.as_ref()).is_some_and(|lookup| match lookup.reads_dictionaries {
+            true => !std::ptr::eq(Arc::as_ptr(&current), lookup.catalog),
+            false => !current.has_kept_index(lookup.catalog, lookup.name),
+        })
     }
 
     /// Returns a copy of `plan` with the scope's excluded slots and current time filled in.
@@ -281,8 +304,18 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             .filter(|(_, hit)| builder.layout.reads_key(hit));
         let mut places: Vec<_> = needing_keys.map(locate).collect();
         places.sort_unstable_by_key(|&(shard, ..)| shard);
+        let may_read_ahead = self.scope.locked.is_none() && engine.cold.tier.has_disk();
+        let (mut loaded, mut read_to, mut _reads) = (0, 0, Vec::new());
         let shards = places.chunk_by(|a, b| a.0 == b.0);
         for group in shards.flat_map(|places| places.chunks(KEYS_PER_LOCK)) {
+            if may_read_ahead && loaded + group.len() > read_to {
+                let mut keys = places[loaded..]
+                    .iter()
+                    .map(|&(_, position, _)| &*hits[position].key);
+                _reads = read_keys(engine, INDEXED_DB, &mut keys);
+                read_to = places.len() - keys.len();
+            }
+            loaded += group.len();
             let mut load_group = |locked: &Locked<'_>| {
                 group.iter().try_for_each(|&(_, position, hash)| {
                     let row = self.load_key(plan, builder, &mut hits[position], hash, locked);
@@ -295,7 +328,7 @@ impl<'a, 'k> LocalRun<'a, 'k> {
                 let locked = lock_shard(engine, group[0].0)?;
                 // The history of a dropped index is incomplete.
                 if self.live.is_dropped() {
-                    return Err(QueryError::IndexDropped);
+                    return Err(QueryError::IndexReplaced);
                 }
                 load_group(&locked)?;
             }
@@ -324,16 +357,18 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         let Some(entry) = entry.filter(|entry| entry.expire_at_ms().is_none_or(|at| at > plan.now_ms)) else {
             return Ok(None);
         };
-        let row = self.live.with_document(entry, plan.now_ms, |indexed| {
-            let value = entry.value();
-            let matches = self
-                .live
-                .documents()
-                .recheck(plan, hit, indexed, meter::must_stop)?;
-            let row = matches.then(|| builder.build(hit, Some(LockedDocument { value, indexed })));
-            row.transpose()
-        });
-        row.unwrap_or(Ok(None))
+        let build = |entry: &Entry| {
+            self.live.with_document(entry, plan.now_ms, |indexed| {
+                let value = entry.value();
+                let matches = self
+                    .live
+                    .documents()
+                    .recheck(plan, hit, indexed, meter::must_stop)?;
+                let row = matches.then(|| builder.build(hit, Some(LockedDocument { value, indexed })));
+                row.transpose()
+            })
+        };
+        entry.with_loaded(build)?.unwrap_or(Ok(None))
     }
 
     fn try_add_explanations(

@@ -14,6 +14,7 @@ use super::error::{QueryError, QueryReader};
 use super::hybrid::{self, HybridSearch};
 use super::search::{self, DocumentSearch};
 use super::spelling::SpellingCheck;
+use super::tree::searched_fields;
 
 /// A query command whose arguments are valid for an index.
 #[derive(Debug)]
@@ -88,6 +89,17 @@ impl QueryCommand {
             QueryKind::Aggregate(aggregation) => std::slice::from_ref(&aggregation.plan),
             QueryKind::Hybrid(hybrid) => &hybrid.plans,
             QueryKind::TagValues(_) | QueryKind::Spelling(_) => &[],
+        }
+    }
+
+    /// Returns `true` if the command may read the index of a field at position `first` or later.
+    pub(super) fn uses_fields_from(&self, first: usize) -> bool {
+        let is_late = |field: &FieldId| usize::from(*field) >= first;
+        match &self.kind {
+            QueryKind::Search(_) | QueryKind::Aggregate(_) | QueryKind::Hybrid(_) => (self.plans().iter())
+                .any(|plan| searched_fields(&plan.query).chain(&plan.values).any(is_late)),
+            QueryKind::TagValues(field) => is_late(field),
+            QueryKind::Spelling(_) => true,
         }
     }
 

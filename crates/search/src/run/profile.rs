@@ -2,6 +2,7 @@
 //!
 //! Must not know: the keyspace, any single command.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use holdfast_resp::Reply;
@@ -94,6 +95,35 @@ impl NodeProfile {
             reply.simple("Results processed");
             write_count(reply, count);
         }
+    }
+}
+
+/// Writes the profile as pairs of a name and a time in ms, which is the only form that valkey-glide can read. Each time is
+/// that of the slowest node.
+pub(super) fn write_flat_profile<'a>(
+    reply: &mut Reply,
+    nodes: impl Iterator<Item = &'a NodeProfile>,
+    merging: Duration,
+) {
+    let mut times = BTreeMap::from([("Total Coordinator time".to_owned(), merging)]);
+    for node in nodes {
+        let totals = [
+            ("Total profile", node.total.saturating_add(node.parsing)),
+            ("Parsing", node.parsing),
+        ];
+        let stages = node
+            .stages
+            .iter()
+            .map(|(stage, time, _)| (format!("{stage:?} time"), *time));
+        for (name, time) in stages.chain(totals.map(|(name, time)| (format!("{name} time"), time))) {
+            let longest = times.entry(name).or_default();
+            *longest = time.max(*longest);
+        }
+    }
+    reply.array(times.len());
+    for (name, time) in times {
+        reply.array(2);
+        write_time(reply, &name, time);
     }
 }
 

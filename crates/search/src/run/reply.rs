@@ -12,17 +12,26 @@ use super::meter;
 use super::settings::QuerySettings;
 use crate::style::{begin_pairs, uses_maps};
 
-/// The reasons why a result may be incomplete.
+/// The warning for a reply that lacks the part of a node.
+pub(crate) const MISSING_NODES_WARNING: &str = "Some nodes of the cluster did not answer";
+
+/// The reasons why a result may be incomplete. Without SOMESHARDS or `search-on-timeout return`, each is an error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct QueryWarnings {
-    /// The time ran out, and `search-on-timeout` is `return`.
+pub(crate) struct QueryWarnings {
+    /// The time ran out.
     pub timed_out: bool,
+    /// The index did not have all keys yet.
+    pub is_building: bool,
+    /// Some slots had no primary that answered.
+    pub lacks_nodes: bool,
 }
 
 impl QueryWarnings {
     /// Adds the warnings of another node.
     pub fn merge(&mut self, other: Self) {
         self.timed_out |= other.timed_out;
+        self.is_building |= other.is_building;
+        self.lacks_nodes |= other.lacks_nodes;
     }
 
     /// Turns a timeout into a warning and `None`, if `search-on-timeout` is `return`.
@@ -38,9 +47,16 @@ impl QueryWarnings {
         result.map(Some)
     }
 
-    /// Returns Redis's text for each warning.
+    /// Returns the text of each warning. That of a timeout is the same as in Redis.
     pub fn texts(self) -> impl Iterator<Item = &'static str> {
-        self.timed_out.then_some("Timeout limit was reached").into_iter()
+        let warnings = [
+            (self.timed_out, "Timeout limit was reached"),
+            (self.is_building, "The index is still being built"),
+            (self.lacks_nodes, MISSING_NODES_WARNING),
+        ];
+        warnings
+            .into_iter()
+            .filter_map(|(applies, text)| applies.then_some(text))
     }
 
     /// Writes the warnings as an array.

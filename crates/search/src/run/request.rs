@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_engine::client::Client;
 use holdfast_engine::memory;
 use holdfast_engine::session::ServerError;
-use holdfast_resp::{ModuleStyle, Proto, Reply};
+use holdfast_resp::{ModuleStyle, Reply};
 use holdfast_search_aggregate::{AggregateLimits, AggregateRows};
 use holdfast_search_index::{QueryDeadline, QueryTimeout, SearchStatistics};
 use serde::{Deserialize, Serialize};
@@ -22,11 +23,13 @@ use super::hybrid::{self, HybridPart, HybridSearch};
 use super::local::{LocalRun, QueryScope};
 use super::meter;
 use super::parsed::{ProfileDetail, QueryCommand, QueryKind};
-use super::profile::{NodeProfile, write_time};
+use super::profile::{NodeProfile, write_flat_profile, write_time};
 use super::reply::{QueryWarnings, ReplyAllowance, ResultEnvelope};
 use super::rows::DocumentRows;
 use super::settings::QuerySettings;
 use super::spelling::SpellingPart;
+use crate::catalog::SearchCatalog;
+use crate::style::uses_maps;
 use crate::{LiveIndex, SearchService};
 
 /// One call of a query command.
@@ -111,6 +114,11 @@ impl QueryRequest {
         self.command.is_local
     }
 
+    /// Returns `true` if the reply may depend on the catalog's dictionaries.
+    pub(crate) fn reads_dictionaries(&self) -> bool {
+        matches!(self.command.kind, QueryKind::Spelling(_))
+    }
+
     /// Returns the settings that were in effect when the command was parsed.
     pub fn settings(&self) -> QuerySettings {
         self.settings
@@ -151,13 +159,32 @@ impl QueryRequest {
         .stopped_by(meter::must_stop)
     }
 
+    /// Returns `true` if the query would miss documents, because a build has not indexed its fields for all keys yet.
+    pub(crate) fn needs_build(&self) -> bool {
+        let complete = self.index.complete_fields();
+        complete == 0
+            || self.index.is_rebuilding()
+            || (complete < self.index.definition.fields.len() && self.command.uses_fields_from(complete))
+    }
+
+    /// Returns `true` if the query searches an incomplete index after it has waited for the build, instead of failing.
+    pub(crate) fn accepts_incomplete_index(&self) -> bool {
+        self.settings.returns_on_timeout && !self.index.is_rebuilding()
+    }
+
+    /// Returns the part of the time limit that the query must not spend waiting for a build.
+    pub(crate) fn reserved_time(&self) -> Duration {
+        let limit = self.time_limit().filter(|_| self.accepts_incomplete_index());
+        limit.unwrap_or_default() / 2
+    }
+
     /// Returns `true` if the query computes scores, which depend on term statistics.
     pub fn uses_statistics(&self) -> bool {
         self.command.plans().iter().any(|plan| plan.scorer.is_some())
     }
 
-    /// Returns this node's statistics for the query's terms, or `None` if the query does not need them. The caller must
-    /// sum the statistics of all nodes and pass the sum in [`QueryScope::statistics`].
+    /// Returns this node's statistics for the query's terms, or `None` if the query does not need them or returns
+    /// on a timeout. The caller must sum the statistics of all nodes and pass the sum in [`QueryScope::statistics`].
     ///
     /// # Errors
     /// Fails if the time is up.
@@ -167,7 +194,8 @@ impl QueryRequest {
         };
         let mut run = LocalRun::new(scope, &self.index, &self.settings, None);
         let plan = run.prepare(plan);
-        Ok(Some(run.view()?.statistics(&plan)?))
+        let statistics = run.view().and_then(|view| Ok(view.statistics(&plan)?));
+        run.unless_timed_out(statistics)
     }
 
     /// Runs the query on this node's documents. Any thread may call it.
@@ -203,6 +231,7 @@ impl QueryRequest {
 
     fn attempt(&self, mut run: LocalRun<'_, '_>) -> Result<PartialResult, QueryError> {
         let started = Instant::now();
+        run.warnings.is_building = self.needs_build();
         let findings = match &self.command.kind {
             QueryKind::Search(search) => NodeFindings::Search(search.run_locally(&mut run)?),
             QueryKind::Aggregate(aggregation) => NodeFindings::Aggregate(aggregation.run_locally(&mut run)?),
@@ -232,26 +261,31 @@ impl QueryRequest {
 
     /// Merges the results of all nodes, and appends the reply. Any thread may call it. The results may come from an
     /// untrusted source. Their order matters only for an aggregation without SORTBY, whose rows follow that order.
+    /// `warnings` are those that arose while the results were collected.
     ///
     /// # Errors
     /// Fails if the query exceeds a limit, or if a result does not match the request. `reply` is then unchanged.
-    pub fn finish(
+    pub(crate) fn finish(
         &self,
-        service: &SearchService,
+        source: (&SearchService, &SearchCatalog),
         client: &Client,
         results: Vec<PartialResult>,
+        mut warnings: QueryWarnings,
         reply: &mut Reply,
     ) -> Result<(), QueryError> {
         let (started, mark) = (Instant::now(), reply.mark());
         let split = |result: PartialResult| (result.findings, (result.profile, result.warnings));
         let (findings, nodes): (Vec<_>, Vec<_>) = results.into_iter().map(split).unzip();
-        let mut warnings = QueryWarnings::default();
         nodes.iter().for_each(|(_, other)| warnings.merge(*other));
         if self.command.profile.is_some() {
             begin_profile(reply);
         }
-        self.write_result(service, client, findings, warnings, reply)
+        self.write_result(source, client, findings, &mut warnings, reply)
             .inspect_err(|_| reply.truncate_to(mark))?;
+        if warnings != QueryWarnings::default() {
+            let (service, _) = source;
+            service.partial_replies.fetch_add(1, Relaxed);
+        }
         if let Some(detail) = self.command.profile {
             self.end_profile(reply, &nodes, detail, started.elapsed());
         }
@@ -260,16 +294,16 @@ impl QueryRequest {
 
     fn write_result(
         &self,
-        service: &SearchService,
+        (service, catalog): (&SearchService, &SearchCatalog),
         client: &Client,
         findings: Vec<NodeFindings>,
-        warnings: QueryWarnings,
+        warnings: &mut QueryWarnings,
         reply: &mut Reply,
     ) -> Result<(), QueryError> {
         let allowance = ReplyAllowance::new(reply, self.settings.memory_bytes);
         match &self.command.kind {
             QueryKind::Search(search) => {
-                search.finish(expect_all!(findings, Search), warnings, allowance, reply)
+                search.finish(expect_all!(findings, Search), *warnings, allowance, reply)
             }
             QueryKind::Aggregate(aggregation) => {
                 let merged = aggregation.merge(expect_all!(findings, Aggregate), self.merge_limits());
@@ -281,6 +315,8 @@ impl QueryRequest {
                 let timeouts = HybridSearch::timeout_warnings(&parts);
                 let (envelope, mut rows) =
                     self.check_rows(hybrid.merge(parts, self.merge_limits()), warnings)?;
+                // The reply lists these timeouts under their own texts, so `envelope` must not have them.
+                warnings.timed_out |= !timeouts.is_empty();
                 if reply.library_style == ModuleStyle::Valkey {
                     return write_rows(reply, envelope, rows.as_mut(), usize::MAX, allowance);
                 }
@@ -303,22 +339,25 @@ impl QueryRequest {
             }
             QueryKind::Spelling(check) => {
                 let parts = expect_all!(findings, Spelling);
-                check.finish(&parts, &service.catalog(), &self.deadline(), allowance, reply)
+                check.finish(&parts, catalog, &self.deadline(), allowance, reply)
             }
         }
     }
 
-    /// Returns the limits for the merge phase. If `search-on-timeout` is `return`, the time limit starts over, so that
-    /// a query that has timed out can still return the rows that it found.
+    /// Returns the deadline of a phase that starts now. If `search-on-timeout` is `return`, the time limit starts over, so
+    /// that a query that has timed out in one phase can still return rows.
+    pub(crate) fn phase_deadline(&self) -> Option<Instant> {
+        match self.settings.returns_on_timeout {
+            true => QueryDeadline::after(self.time_limit()).end(),
+            false => self.deadline().end(),
+        }
+    }
+
+    /// Returns the limits for the merge phase.
     fn merge_limits(&self) -> AggregateLimits {
-        let deadline = if self.settings.returns_on_timeout {
-            QueryDeadline::after(self.time_limit())
-        } else {
-            self.deadline()
-        };
         AggregateLimits {
             memory_bytes: self.settings.memory_bytes,
-            deadline: deadline.end(),
+            deadline: self.phase_deadline(),
             must_stop: meter::must_stop,
         }
     }
@@ -327,7 +366,7 @@ impl QueryRequest {
     fn check_rows(
         &self,
         merged: Result<(u64, AggregateRows), QueryError>,
-        mut warnings: QueryWarnings,
+        warnings: &mut QueryWarnings,
     ) -> Result<(ResultEnvelope, Option<AggregateRows>), QueryError> {
         let (total, rows) = warnings.absorb_timeout(merged, &self.settings)?.unzip();
         let maximum = self.settings.max_aggregate_results;
@@ -335,7 +374,13 @@ impl QueryRequest {
             return Err(QueryError::AboveMaximum("The number of rows", maximum));
         }
         let total = total.unwrap_or(0);
-        Ok((ResultEnvelope { total, warnings }, rows))
+        Ok((
+            ResultEnvelope {
+                total,
+                warnings: *warnings,
+            },
+            rows,
+        ))
     }
 
     fn write_aggregation(
@@ -363,7 +408,10 @@ impl QueryRequest {
         detail: ProfileDetail,
         merging: Duration,
     ) {
-        if reply.proto() == Proto::Resp3 {
+        if reply.library_style == ModuleStyle::Valkey {
+            return write_flat_profile(reply, nodes.iter().map(|(profile, _)| profile), merging);
+        }
+        if uses_maps(reply) {
             reply.simple("Profile");
         }
         reply.map(2);
@@ -383,7 +431,7 @@ impl QueryRequest {
 }
 
 fn begin_profile(reply: &mut Reply) {
-    if reply.proto() == Proto::Resp2 {
+    if !uses_maps(reply) {
         return reply.array(2);
     }
     reply.map(2);

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 
 use holdfast_search_aggregate::RowValue;
 use holdfast_search_index::compare_keys;
+use holdfast_search_query::analysis::Language;
 use serde::{Deserialize, Serialize};
 
 use super::error::QueryError;
@@ -26,6 +27,9 @@ pub(super) struct DocumentRow {
     pub content: Vec<(Vec<u8>, RowValue)>,
     /// The calculation of the score, for EXPLAINSCORE.
     pub explanation: Outline<String>,
+    /// The language of the document, for HIGHLIGHT and SUMMARIZE. They run on the node that has the key.
+    #[serde(skip)]
+    pub language: Language,
 }
 
 /// The top rows that one node has found.

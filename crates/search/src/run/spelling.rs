@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_resp::{Proto, Reply};
 use holdfast_search_index::QueryDeadline;
+use holdfast_search_query::analysis::Language;
 use holdfast_search_query::matching::edit_distance;
 use holdfast_search_query::options::quoted;
 use holdfast_search_query::tree::{QueryNode, TermMatcher};
@@ -75,6 +76,8 @@ impl SpellingCheck {
             return Err(QueryError::Invalid("DISTANCE must be from 1 to 4"));
         }
         shared.options.verbatim = true;
+        // A Turkish query would get further spellings of its words, which are not mistakes of the user.
+        shared.options.language = Some(Language::English);
         let query = shared.plan(query)?.query;
         let mut seen = HashSet::new();
         let mut parts_left = 0;

@@ -2,6 +2,7 @@
 //!
 //! Must not know: commands, indexes.
 
+use holdfast_search_query::schema::FieldId;
 use holdfast_search_query::tree::{ParsedQuery, QueryNode, TermMatcher, TextFields};
 
 /// Returns the nodes of a query with their depths. A node precedes its children.
@@ -12,6 +13,26 @@ pub(super) fn nodes(query: &ParsedQuery) -> impl Iterator<Item = (usize, &QueryN
         pending.extend(node.children().iter().rev().map(|child| (depth + 1, child)));
         Some((depth, node))
     })
+}
+
+/// Returns the fields that the conditions of a query search. A field may occur several times.
+pub(super) fn searched_fields(query: &ParsedQuery) -> impl Iterator<Item = &FieldId> {
+    let conditions = nodes(query).flat_map(|(_, node)| match node {
+        QueryNode::Text { fields, .. } => &fields[..],
+        QueryNode::Tag { field, .. }
+        | QueryNode::Numeric { field, .. }
+        | QueryNode::Geo { field, .. }
+        | QueryNode::Missing(field) => std::slice::from_ref(field),
+        QueryNode::VectorRange(range) => std::slice::from_ref(&range.field),
+        QueryNode::All
+        | QueryNode::Nothing
+        | QueryNode::Intersection { .. }
+        | QueryNode::Union(_)
+        | QueryNode::Not(_)
+        | QueryNode::Optional(_)
+        | QueryNode::Weighted(..) => &[],
+    });
+    query.knn.iter().map(|knn| &knn.field).chain(conditions)
 }
 
 /// Returns the names of the query's vector distances, in the order in which each hit stores them.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_acl::{Account, PasswordHash};
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
@@ -17,11 +18,11 @@ use crate::commands::Action;
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&AUTH, &HELLO, &RESET, &QUIT];
 
-const AUTH: ServerCommand = ServerCommand {
+pub(super) const AUTH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "auth",
         arity: -2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NO_CONSOLE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NO_CONSOLE, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         secrets: SecretArgs::From(1),
         group: CommandGroup::Connection,
@@ -37,11 +38,11 @@ const AUTH: ServerCommand = ServerCommand {
     run: Action::Server(auth),
 };
 
-const HELLO: ServerCommand = ServerCommand {
+pub(super) const HELLO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hello",
         arity: -1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, CHANGES_DELIVERY, NO_CONSOLE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, CHANGES_DELIVERY, NO_CONSOLE, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         secrets: SecretArgs::AuthOptions {
             first: 2,
@@ -75,7 +76,7 @@ const RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "reset",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED, NO_CONSOLE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED, NO_CONSOLE, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",
@@ -87,11 +88,11 @@ const RESET: ServerCommand = ServerCommand {
     run: Action::Server(reset),
 };
 
-const QUIT: ServerCommand = ServerCommand {
+pub(super) const QUIT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "quit",
         arity: -1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED, NO_CONSOLE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED, NO_CONSOLE, NOT_FORWARDED),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Closes the connection.",
@@ -116,24 +117,39 @@ fn authenticate(
     password: &[u8],
 ) -> Result<(), ServerError> {
     let account = call.server.engine.acl.users.authenticate(user, password);
-    if account.is_some_and(|account| call.session.log_in(account)) {
+    let is_accepted = match call.session.is_sentinel {
+        true => log_in_to_sentinel(call, account.as_deref(), user, password),
+        false => account.is_some_and(|account| call.session.log_in(account)),
+    };
+    if is_accepted {
         return Ok(());
     }
     acl::note_wrong_password(call.session, call.w, command, user);
     Err(ServerError::new(WRONG_PASSWORD))
 }
 
+/// Accepts `sentinel-password`, or the credentials of any user. A user without a password cannot replace
+/// `sentinel-password`.
+fn log_in_to_sentinel(
+    call: &mut Call<'_, '_>,
+    account: Option<&Account>,
+    user: &[u8],
+    password: &[u8],
+) -> bool {
+    let own = call.server.engine.config.sentinel_password();
+    let is_own =
+        !own.is_empty() && user == b"default" && PasswordHash::of(password) == PasswordHash::of(&own);
+    let is_accepted =
+        is_own || account.is_some_and(|account| own.is_empty() || !account.user().needs_no_password());
+    call.session.has_sentinel_login |= is_accepted;
+    is_accepted
+}
+
 fn auth(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    let engine = &call.server.engine;
+    let has_sentinel_password = call.session.is_sentinel && !engine.config.sentinel_password().is_empty();
     let (user, password) = match args.len() {
-        2 if call
-            .server
-            .engine
-            .acl
-            .users
-            .default_account()
-            .user()
-            .needs_no_password() =>
-        {
+        2 if engine.acl.users.default_account().user().needs_no_password() && !has_sentinel_password => {
             return Err(ServerError::new(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
             ));
@@ -179,7 +195,11 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if let Some((user, password)) = login {
         authenticate(call, args.get(0), user, password)?;
     }
-    if call.session.needs_auth() {
+    let needs_auth = match call.session.is_sentinel {
+        true => call.session.needs_sentinel_login(),
+        false => call.session.needs_auth(),
+    };
+    if needs_auth {
         return Err(ServerError::new(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));
@@ -192,12 +212,15 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     set_proto(call, proto);
     let id = call.session.client.id as i64;
-    let clustered = call.server.cluster.get().is_some();
-    let is_replica = call.server.engine.role.is_replica();
+    let clustered = call.visible_cluster().is_some();
+    let is_replica = call.server.engine.role.is_replica() && !call.session.is_standalone;
     let reply = &mut call.w.reply;
     let config = &call.server.engine.config;
     let zone = config.availability_zone();
-    reply.map(7 + usize::from(!zone.is_empty()));
+    reply.map(match call.session.is_sentinel {
+        true => 6,
+        false => 7 + usize::from(!zone.is_empty()),
+    });
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
@@ -207,6 +230,12 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     reply.bulk(b"id");
     reply.int(id);
     reply.bulk(b"mode");
+    if call.session.is_sentinel {
+        reply.bulk(b"sentinel");
+        reply.bulk(b"modules");
+        reply.array(0);
+        return Ok(Flow::Continue);
+    }
     reply.bulk(if clustered { b"cluster" } else { b"standalone" });
     reply.bulk(b"role");
     reply.bulk(if is_replica { b"replica" } else { b"master" });

@@ -55,6 +55,7 @@ const ABORT: ServerCommand = ServerCommand {
 const ACCESS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "backup|access",
+        flags: SUBCOMMAND.flags.or(flags!(Flags: SETS_CONNECTION)),
         summary: "Lets this connection use the keys while a restore is incomplete.",
         ..SUBCOMMAND
     },

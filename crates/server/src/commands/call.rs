@@ -4,12 +4,14 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::Cluster;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
 use holdfast_engine::blocking::Waiter;
+use holdfast_engine::client::flag;
 use holdfast_engine::execute;
 use holdfast_engine::registry::{CommandEntry, ServiceCommand};
-use holdfast_engine::session::{Flow, Replies, ServerError, ServerRequest, ServerResult, Session};
+use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult, Session};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
@@ -48,6 +50,13 @@ impl<'a, 'k> Call<'a, 'k> {
             entry: request.entry,
             locked: request.locked,
         }
+    }
+
+    /// Returns the cluster, unless the client takes this server for a standalone one. BACKUP ACCESS reveals the
+    /// cluster on the standalone port, because `holdfast restore` must check each primary.
+    pub fn visible_cluster(&self) -> Option<&'a Arc<Cluster>> {
+        let is_visible = !self.session.is_standalone || self.session.client.has_flag(flag::RESTORE_ACCESS);
+        self.server.cluster.get().filter(|_| is_visible)
     }
 
     /// See [`ServerRequest::wait_for_job`].
@@ -89,7 +98,7 @@ impl<'a, 'k> Call<'a, 'k> {
     /// Pub/Sub messages must come before the reply to UNSUBSCRIBE. If they came after it, the client would mistake them
     /// for replies to its next commands.
     pub fn deliver_mail(&mut self, at: usize) {
-        if self.session.client.has_mail() && self.session.replies == Replies::On {
+        if self.session.may_insert_mail() {
             let reply = self.w.reply.buffer();
             let behind = reply.split_off(at);
             self.session.client.take_mail(reply);

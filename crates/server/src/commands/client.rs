@@ -31,7 +31,7 @@ pub const COMMANDS: &[&ServerCommand] = &[
     &CLIENT_SETNAME,
 ];
 
-const CLIENT: ServerCommand = ServerCommand {
+pub(super) const CLIENT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client",
         arity: -2,
@@ -49,7 +49,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|capa",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, ALLOW_BUSY, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, ALLOW_BUSY, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.0.0",
@@ -62,7 +62,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
     run: Action::Server(capa),
 };
 
-const CLIENT_GETNAME: ServerCommand = ServerCommand {
+pub(super) const CLIENT_GETNAME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|getname",
         arity: 2,
@@ -94,11 +94,11 @@ const CLIENT_HELP: ServerCommand = ServerCommand {
     run: Action::Server(|call, _| help(call, "CLIENT", HELP)),
 };
 
-const CLIENT_ID: ServerCommand = ServerCommand {
+pub(super) const CLIENT_ID: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|id",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, NOT_FORWARDED),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "5.0.0",
@@ -117,7 +117,7 @@ const CLIENT_IMPORT_SOURCE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|import-source",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.1.0",
@@ -137,7 +137,7 @@ const CLIENT_NO_EVICT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|no-evict",
         arity: 3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.0.0",
@@ -157,7 +157,7 @@ const CLIENT_NO_TOUCH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|no-touch",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
@@ -177,7 +177,7 @@ const CLIENT_REPLICATION_ACKS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|replication-acks",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
@@ -197,7 +197,7 @@ const CLIENT_REPLY: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|reply",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, NO_CONSOLE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, NO_CONSOLE, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "3.2.0",
@@ -217,11 +217,11 @@ const CLIENT_REPLY: ServerCommand = ServerCommand {
     run: Action::Server(reply),
 };
 
-const CLIENT_SETINFO: ServerCommand = ServerCommand {
+pub(super) const CLIENT_SETINFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|setinfo",
         arity: 4,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
@@ -241,11 +241,11 @@ const CLIENT_SETINFO: ServerCommand = ServerCommand {
     run: Action::Server(setinfo),
 };
 
-const CLIENT_SETNAME: ServerCommand = ServerCommand {
+pub(super) const CLIENT_SETNAME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|setname",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.6.9",

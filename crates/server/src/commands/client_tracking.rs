@@ -26,7 +26,7 @@ const CLIENT_CACHING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|caching",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, PREFIX),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
@@ -66,7 +66,7 @@ const CLIENT_TRACKING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|tracking",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
@@ -162,9 +162,14 @@ fn parse<'a>(call: &Call<'_, '_>, args: Args<'a>) -> Result<(TrackingOptions, Ve
             let id = parse_i64(rest.word()?).ok_or(CmdError::NotInteger)?;
             let clients = &call.server.engine.clients;
             let target = u64::try_from(id).ok().and_then(|id| clients.get(id));
+            // On the standalone port, the target may be connected to another node.
+            let remote = u64::try_from(id)
+                .ok()
+                .filter(|id| call.session.is_standalone && *id > 0);
             options.redirect = target
                 .filter(|c| !c.is_killed())
                 .map(|c| c.id)
+                .or(remote)
                 .ok_or_else(|| ServerError::new("ERR The client ID you want redirect to does not exist"))?;
         } else if rest.accept("BCAST") {
             options.bcast = true;

@@ -148,7 +148,7 @@ fn off() -> ServerError {
 }
 
 fn asking(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    call.server.cluster.get().ok_or_else(off)?;
+    call.visible_cluster().ok_or_else(off)?;
     call.session.asking = true;
     call.ok()
 }
@@ -156,7 +156,7 @@ fn asking(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 fn set_readonly(call: &mut Call<'_, '_>, on: bool) -> ServerResult {
     // Outside a cluster, a replica redirects only clients that have asked for it.
     if !call.session.client.follows_redirects() {
-        call.server.cluster.get().ok_or_else(off)?;
+        call.visible_cluster().ok_or_else(off)?;
     }
     call.session.readonly = on;
     call.session.client.set_flag(flag::READONLY, on);

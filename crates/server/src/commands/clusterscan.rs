@@ -169,7 +169,7 @@ fn fingerprint(keyspace: &Keyspace) -> u64 {
 
 fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
-    let Some(cluster) = server.cluster.get() else {
+    let Some(cluster) = call.visible_cluster() else {
         return Err(ServerError::new("ERR This instance has cluster support disabled"));
     };
     let (options, slot) = ScanOptions::parse_with_slot(args.cursor(2))?;

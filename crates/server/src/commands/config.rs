@@ -10,7 +10,7 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, SecretArgs, Spec};
-use holdfast_config::{Param, UserLine};
+use holdfast_config::{Param, Scope, UserLine};
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
 
@@ -161,7 +161,15 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(CmdError::Syntax.into());
     }
     let pairs: Vec<(&[u8], &[u8])> = args.pairs(2).collect();
-
+    let mut params = pairs.iter().filter_map(|(name, _)| Param::find(name));
+    if call.session.is_standalone
+        && let Some(param) = params.find(|param| param.row().scope == Scope::Identity)
+    {
+        return Err(ServerError(format!(
+            "ERR '{}' describes one node, but this port would set it on all. Use that node's own port",
+            param.name()
+        )));
+    }
     if pairs
         .iter()
         .any(|(name, _)| cluster_wide::settings::may_be_cluster_wide(name))

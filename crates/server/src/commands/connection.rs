@@ -14,7 +14,7 @@ use crate::commands::Action;
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&PING, &ECHO, &SELECT];
 
-const PING: ServerCommand = ServerCommand {
+pub(super) const PING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ping",
         arity: -1,
@@ -52,7 +52,7 @@ const SELECT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "select",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE, FAST, LOGGED, REPEATABLE, NO_SHARDS),
+        flags: flags!(Flags: LOADING, STALE, FAST, LOGGED, REPEATABLE, NO_SHARDS, SETS_CONNECTION),
         acl: flags!(Acl: CONNECTION),
         databases: DatabaseArgs::Named,
         log_role: LogRole::Select,
@@ -98,7 +98,7 @@ fn select(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         ));
     }
     let databases = call.server.engine.keyspace.databases();
-    if db != 0 && databases == 1 && call.server.cluster.get().is_some() {
+    if db != 0 && databases == 1 && call.visible_cluster().is_some() {
         return Err(ServerError::new("ERR SELECT is not allowed in cluster mode"));
     }
     if !(0..i64::from(databases)).contains(&db) {

@@ -43,7 +43,8 @@ fn info(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let wanted: Vec<&[u8]> = args.from(1).collect();
     let server = Arc::clone(call.server);
-    let snapshot = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
+    let mut snapshot = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
+    snapshot.is_clustered = call.visible_cluster().is_some();
     call.w.reply.verbatim("txt", &text(&snapshot, &wanted));
     Ok(Flow::Continue)
 }

@@ -8,7 +8,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{execute, memory};
 use holdfast_resp::Reply;
@@ -156,6 +156,7 @@ const MEMORY_USAGE: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: READONLY),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Estimates the memory used by a key.",
@@ -218,8 +219,7 @@ fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Handles MEMORY STATS. Memory for scripts, functions, replicas, cluster links and the AOF buffer is always reported
-/// as 0.
+/// Handles MEMORY STATS. `aof.buffer` is always 0, because the AOF is written from the replication log.
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     if let Some(flow) = call.defer_while_congested() {
         return Ok(flow);
@@ -240,10 +240,11 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     int(reply, "peak.allocated", s.peak);
     int(reply, "total.allocated", s.used);
     int(reply, "startup.allocated", server.startup_memory);
-    int(reply, "replication.backlog", server.engine.log.extent().stored());
-    int(reply, "clients.slaves", server.engine.log.extent().held);
+    let log = server.engine.log.extent();
+    int(reply, "replication.backlog", log.stored() - log.held);
+    int(reply, "clients.slaves", log.held);
     int(reply, "clients.normal", s.connections.memory as u64);
-    int(reply, "cluster.links", 0);
+    int(reply, "cluster.links", s.cluster_link_bytes());
     int(reply, "aof.buffer", 0);
     int(reply, "lua.caches", server.engine.scripts.cache.size().1 as u64);
     int(

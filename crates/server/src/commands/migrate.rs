@@ -30,7 +30,9 @@ use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY};
 use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
+use holdfast_storage::cold::{ColdError, ColdRef};
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::value::ValueRef;
 use rustls::ClientConfig;
 
 use self::target::{Address, DumpedKey, MigrateTarget, TargetError};
@@ -275,7 +277,7 @@ fn check_and_serialize(
     {
         return Err(MigrateError::Travels);
     }
-    let mut dumps = pack(plan, &plan.keys, locked, w);
+    let mut dumps = pack(plan, &plan.keys, locked, w)?;
     dumps.retain(|dump| dump.payload.is_some());
     Ok(dumps)
 }
@@ -286,14 +288,24 @@ fn pack(
     keys: &[Box<[u8]>],
     locked: &mut Locked<'_>,
     w: &mut Worker,
-) -> Vec<DumpedKey> {
+) -> Result<Vec<DumpedKey>, ColdError> {
     let now_ms = w.now_ms;
+    let on_disk = keys
+        .iter()
+        .filter_map(|key| locked.value_on_disk(plan.from_db, key));
+    let _parallel_reads: Vec<_> = on_disk.filter_map(ColdRef::start_read).collect();
     let (change, access) = (Change::begin(w, ChangeKind::Read), w.settings.access);
     let mut data = w.data(locked, plan.from_db);
     data.access = access;
-    let mut dumps = Vec::new();
-    for key in keys {
-        let value = data.get(key);
+    let dump = |key: &[u8]| {
+        let loaded;
+        let value = match data.get(key) {
+            Some(ValueRef::Cold(cold)) => {
+                loaded = cold.load()?;
+                Some(loaded.as_ref())
+            }
+            hot => hot,
+        };
         let format = value
             .map(|value| RdbFormat::of(value, plan.dialect))
             .unwrap_or_default();
@@ -302,13 +314,14 @@ fn pack(
             Some(at) => at.saturating_sub(now_ms).max(1),
             None => 0,
         };
-        dumps.push(DumpedKey {
-            key: key.clone(),
+        Ok(DumpedKey {
+            key: key.into(),
             ttl_ms,
             payload,
             format,
-        });
-    }
+        })
+    };
+    let dumps = keys.iter().map(|key| &**key).map(dump).collect();
     change.commit(w, locked);
     dumps
 }
@@ -495,10 +508,10 @@ impl BackgroundMigrate {
         execute::delete_keys(w, db, &done, &mut locked);
         let again: Vec<Box<[u8]>> = again.iter().map(|&i| sent[i].key.clone()).collect();
         let dumps = pack(&self.plan, &again, &mut locked, w);
-        self.begin_transfer(dumps, &mut locked);
+        let resent = dumps.map(|dumps| self.begin_transfer(dumps, &mut locked));
         drop(locked);
         execute::react(w);
-        Ok(())
+        Ok(resent?)
     }
 }
 
@@ -518,6 +531,8 @@ impl Drop for BackgroundMigrate {
 enum MigrateError {
     #[error(transparent)]
     Target(#[from] TargetError),
+    #[error(transparent)]
+    Unreadable(#[from] ColdError),
     #[error("ERR keys keep changing while they are sent; they stay here")]
     KeysKeepChanging,
     #[error("ERR another MIGRATE is sending one of the keys")]

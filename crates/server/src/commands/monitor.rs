@@ -17,7 +17,7 @@ const MONITOR: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "monitor",
         arity: 1,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NO_CONSOLE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NO_CONSOLE, SETS_CONNECTION),
         group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Shows every command that the server executes, as it does so.",

@@ -21,7 +21,7 @@ const SHUTDOWN: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "shutdown",
         arity: -1,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Shuts the server down, saving the data set if asked to.",

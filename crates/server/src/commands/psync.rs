@@ -32,7 +32,7 @@ const PSYNC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "psync",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "2.8.0",
         summary: "Starts replication from an offset or with a snapshot.",
@@ -48,7 +48,7 @@ const SYNC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "sync",
         arity: 1,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Begins replication with a snapshot, for replicas that do not support PSYNC.",
@@ -162,6 +162,11 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
 
 fn attach(call: &mut Call<'_, '_>, ask: PsyncRequest, is_old: bool) -> ServerResult {
     let session = &*call.session;
+    if session.is_standalone {
+        return Err(ServerError::new(
+            "ERR The standalone port does not serve replicas. Connect to the primary's own port",
+        ));
+    }
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
     // Replicas must wait until this node is confirmed as the primary. Clients that only download an RDB file do not

@@ -1,6 +1,5 @@
 //! The SUBSCRIBE family, PUBLISH and PUBSUB: <https://redis.io/docs/latest/develop/interact/pubsub/>.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_cluster::in_sync::messages::OutgoingMessage;
@@ -8,10 +7,10 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, Spec};
-use holdfast_engine::client::{Client, flag};
+use holdfast_engine::client::flag;
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::registry::Registry;
-use holdfast_engine::session::{Flow, Replies, Session};
+use holdfast_engine::session::{ChannelKind, Flow, Replies, Session};
 use holdfast_engine::worker::Source;
 use holdfast_engine::{acl, execute};
 use holdfast_resp::{OwnedFrame, Reply, encode_command};
@@ -33,11 +32,11 @@ pub const COMMANDS: &[&ServerCommand] = &[
     &PUBSUB_HELP,
 ];
 
-const SUBSCRIBE: ServerCommand = ServerCommand {
+pub(super) const SUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "subscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, NO_CONSOLE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, NO_CONSOLE, SETS_CONNECTION),
         channels: ChannelArgs::All,
         group: CommandGroup::Pubsub,
         since: "2.0.0",
@@ -50,11 +49,11 @@ const SUBSCRIBE: ServerCommand = ServerCommand {
     run: Action::Server(|call, args| subscribe(call, args, &CHANNELS)),
 };
 
-const PSUBSCRIBE: ServerCommand = ServerCommand {
+pub(super) const PSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "psubscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, NO_CONSOLE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, NO_CONSOLE, SETS_CONNECTION),
         channels: ChannelArgs::Patterns,
         group: CommandGroup::Pubsub,
         since: "2.0.0",
@@ -67,11 +66,11 @@ const PSUBSCRIBE: ServerCommand = ServerCommand {
     run: Action::Server(|call, args| subscribe(call, args, &PATTERNS)),
 };
 
-const UNSUBSCRIBE: ServerCommand = ServerCommand {
+pub(super) const UNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "unsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY, NO_CONSOLE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY, NO_CONSOLE, SETS_CONNECTION),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to channels.",
@@ -83,11 +82,11 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
     run: Action::Server(|call, args| unsubscribe(call, args, &CHANNELS)),
 };
 
-const PUNSUBSCRIBE: ServerCommand = ServerCommand {
+pub(super) const PUNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "punsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY, NO_CONSOLE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY, NO_CONSOLE, SETS_CONNECTION),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to patterns.",
@@ -220,48 +219,26 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
     }),
 };
 
-/// The operations for one kind of subscription: channel, pattern or sharded channel.
+/// The replies for one kind of subscription: channel, pattern or sharded channel.
 pub(super) struct SubscriptionKind {
     pub subscribe: &'static str,
     pub unsubscribe: &'static str,
-    pub names: fn(&mut Session) -> &mut BTreeSet<Box<[u8]>>,
-    pub join: fn(&PubSub, &[u8], &Arc<Client>),
-    pub leave: fn(&PubSub, &[u8], u64),
+    pub channels: ChannelKind,
     /// Returns the subscription count to include in the reply to a subscribe or unsubscribe command.
     pub count: fn(&Session) -> usize,
 }
 
-impl SubscriptionKind {
-    fn add(&self, session: &mut Session, name: &[u8]) {
-        if (self.names)(session).insert(name.into()) {
-            session.client.note_interest(name, true);
-            (self.join)(&session.engine.pubsub, name, &session.client);
-        }
-    }
-
-    fn remove(&self, session: &mut Session, name: &[u8]) {
-        if (self.names)(session).remove(name) {
-            session.client.note_interest(name, false);
-            (self.leave)(&session.engine.pubsub, name, session.client.id);
-        }
-    }
-}
-
-const CHANNELS: SubscriptionKind = SubscriptionKind {
+pub(super) const CHANNELS: SubscriptionKind = SubscriptionKind {
     subscribe: "subscribe",
     unsubscribe: "unsubscribe",
-    names: |s| &mut s.channels,
-    join: PubSub::subscribe,
-    leave: PubSub::unsubscribe,
+    channels: ChannelKind::Channel,
     count: |s| s.channels.len() + s.patterns.len(),
 };
 
-const PATTERNS: SubscriptionKind = SubscriptionKind {
+pub(super) const PATTERNS: SubscriptionKind = SubscriptionKind {
     subscribe: "psubscribe",
     unsubscribe: "punsubscribe",
-    names: |s| &mut s.patterns,
-    join: PubSub::psubscribe,
-    leave: PubSub::punsubscribe,
+    channels: ChannelKind::Pattern,
     count: |s| s.channels.len() + s.patterns.len(),
 };
 
@@ -286,7 +263,7 @@ fn send_if_muted(call: &mut Call<'_, '_>, from: usize) {
 pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &SubscriptionKind) -> ServerResult {
     let from = call.w.reply.len();
     for name in args.from(1) {
-        kind.add(call.session, name);
+        call.session.set_subscribed(kind.channels, name, true);
         confirm(
             &mut call.w.reply,
             kind.subscribe,
@@ -296,7 +273,7 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     }
     send_if_muted(call, from);
     call.session.note_subscriptions();
-    if !call.session.is_unrestricted() {
+    if !call.session.is_unrestricted() && !call.session.is_sentinel {
         // Check the permissions again, because access may have been revoked since the first check. A revocation
         // disconnects only the existing subscribers, so it could have missed this client.
         let user = call.session.login.user();
@@ -313,7 +290,7 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
     let names: Vec<Box<[u8]>> = if args.len() > 1 {
         args.from(1).map(Box::from).collect()
     } else {
-        (kind.names)(call.session).iter().cloned().collect()
+        call.session.subscribed(kind.channels).iter().cloned().collect()
     };
     if names.is_empty() {
         confirm(
@@ -324,7 +301,7 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
         );
     }
     for name in names {
-        kind.remove(call.session, &name);
+        call.session.set_subscribed(kind.channels, &name, false);
         confirm(
             &mut call.w.reply,
             kind.unsubscribe,

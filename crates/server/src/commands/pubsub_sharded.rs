@@ -10,7 +10,7 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, KeySpec, Spec};
 use holdfast_engine::pubsub::PubSub;
-use holdfast_engine::session::Flow;
+use holdfast_engine::session::{ChannelKind, Flow};
 
 use super::pubsub::{
     SubscriptionKind, forward_to_cluster, reply_subscriber_counts, show_channels, subscribe, unsubscribe,
@@ -31,7 +31,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ssubscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, NO_CONSOLE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, NO_CONSOLE, SETS_CONNECTION),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         channels: ChannelArgs::All,
         group: CommandGroup::Pubsub,
@@ -65,7 +65,7 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(
             Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, CHANGES_DELIVERY,
-            NO_CONSOLE
+            NO_CONSOLE, SETS_CONNECTION
         ),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
@@ -132,9 +132,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
 const SHARD_CHANNELS: SubscriptionKind = SubscriptionKind {
     subscribe: "ssubscribe",
     unsubscribe: "sunsubscribe",
-    names: |s| &mut s.shard_channels,
-    join: PubSub::ssubscribe,
-    leave: PubSub::sunsubscribe,
+    channels: ChannelKind::Shard,
     count: |s| s.shard_channels.len(),
 };
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, LogRole, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, LogRole, Spec, ValueNeed};
 use holdfast_engine::admission::{self, Moment, Requester, admit, slots};
 use holdfast_engine::client::flag;
 use holdfast_engine::execute::{self, Caller, Change, ChangeKind, record};
@@ -28,7 +28,7 @@ const MULTI: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "multi",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED, PREFIX),
         acl: flags!(Acl: TRANSACTION),
         log_role: LogRole::Multi,
         group: CommandGroup::Transactions,
@@ -62,7 +62,7 @@ const DISCARD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "discard",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED, NOT_FORWARDED),
         acl: flags!(Acl: TRANSACTION),
         log_role: LogRole::Discard,
         group: CommandGroup::Transactions,
@@ -82,6 +82,7 @@ const WATCH: ServerCommand = ServerCommand {
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NOT_QUEUED),
         acl: flags!(Acl: TRANSACTION),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
+        values: ValueNeed::Never,
         group: CommandGroup::Transactions,
         since: "2.2.0",
         summary: "Makes the next transaction depend on keys staying unchanged.",
@@ -97,7 +98,7 @@ const UNWATCH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "unwatch",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NO_SHARDS),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NO_SHARDS, NOT_FORWARDED),
         acl: flags!(Acl: TRANSACTION),
         group: CommandGroup::Transactions,
         since: "2.2.0",
@@ -155,7 +156,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         ));
     }
     let server = Arc::clone(call.server);
-    if cluster::takes(&server, &multi.queue) {
+    if !call.session.is_standalone && cluster::takes(&server, &multi.queue) {
         return cluster::run_queue(call, multi.queue);
     }
     let mut flow = Flow::Continue;
@@ -183,7 +184,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             &args.frame(),
         ) {
             drop(locked);
-            if let Some(wait) = denial.wait(&server.engine) {
+            if let Some(wait) = call.session.wait_after(&denial) {
                 call.session.multi = Some(multi);
                 return Ok(Flow::Wait(wait));
             }
@@ -211,6 +212,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                         let caller = Caller {
                             db: call.session.db,
                             may_block: false,
+                            may_wait_for_disk: false,
                             no_touch: call.session.client.has_flag(flag::NO_TOUCH),
                             known: &[],
                         };

@@ -5,15 +5,40 @@ use holdfast_cluster_state::placement::single_points_of_failure;
 use holdfast_cluster_state::state::View;
 use holdfast_config::Config;
 
-use super::row::InfoUnit::{Flag, Milliseconds, Number};
+use super::row::InfoUnit::{Bytes, Flag, Microseconds, Milliseconds, Number};
 use super::row::{InfoLine, InfoLines, counter, gauge, text};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
-    let enabled = s.server.cluster.get().is_some();
-    out.extend([gauge("cluster_enabled", Flag, enabled).help("Whether cluster mode is enabled.")]);
+    out.extend([gauge("cluster_enabled", Flag, s.is_clustered).help("Whether cluster mode is enabled.")]);
     if let Some(cluster) = s.server.cluster.get() {
         placement(&cluster.view(), out);
+    }
+    if let Some(forwarding) = s
+        .server
+        .forwarding
+        .get()
+        .filter(|_| s.server.engine.config.has_standalone_port())
+    {
+        let stats = forwarding.stats();
+        out.extend([
+            counter("forwarded_requests", Number, stats.requests)
+                .help("Requests that this node has forwarded and got a reply to."),
+            counter("forwarded_requests_usec", Microseconds, stats.micros)
+                .help("Time that those requests took."),
+            counter("forwarded_requests_interrupted", Number, stats.interrupted)
+                .help("Forwarded requests whose owner was lost before it replied."),
+            counter("forwarded_requests_failed", Number, stats.failed)
+                .help("Requests that this node could not get a reply to."),
+            gauge(
+                "forwarded_receipts_memory",
+                Bytes,
+                s.server.engine.receipts.bytes(),
+            )
+            .help("Memory for the replies to recent forwarded writes."),
+            counter("standalone_cross_slot_requests", Number, s.totals.cross_slot)
+                .help("Requests and script calls on this primary that would fail with several shards."),
+        ]);
     }
 }
 
@@ -85,6 +110,8 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
     out.extend([
         counter("cluster_stats_messages_sent", Number, raft.sent).help("Bus messages sent."),
         counter("cluster_stats_messages_received", Number, raft.received).help("Bus messages received."),
+        counter("cluster_stats_messages_dropped", Number, raft.dropped)
+            .help("Bus messages dropped because they were too large, or their peer was slow or unreachable."),
         counter("total_cluster_links_buffer_limit_exceeded", Number, 0)
             .help("Always 0: a full queue never closes a link."),
         text("cluster_raft_role", raft.role).help("Role of this node in the Raft group."),

@@ -128,6 +128,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             s.server.engine.uncounted_bytes(),
         )
         .help("Memory that does not count toward maxmemory."),
+        gauge("mem_thread_buffers", Bytes, s.server.engine.thread_bytes())
+            .help("Buffers and statistics of the threads. Part of mem_not_counted_for_evict."),
         gauge("mem_replication_backlog", Bytes, {
             let extent = s.server.engine.log.extent();
             extent.stored() - extent.held
@@ -143,6 +145,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Replication log kept beyond the backlog for slow replicas."),
         gauge("mem_clients_normal", Bytes, s.connections.memory)
             .help("Buffers and queues of client connections."),
+        gauge("mem_cluster_links", Bytes, s.cluster_link_bytes())
+            .help("Messages that wait to be sent on the cluster bus."),
         gauge("mem_aof_buffer", Bytes, 0).help("Always 0: the AOF is written from the replication log."),
         text("mem_allocator", holdfast_engine::memory::ALLOCATOR).help("Memory allocator."),
         gauge(

@@ -1,8 +1,10 @@
 //! The `# Replication` section of INFO: this server's role, replicas and replication history. A replica adds its own
 //! fields after the `role` field.
 
+use std::sync::atomic::Ordering;
+
 use super::row::InfoUnit::{Bytes, Flag, Number, Seconds};
-use super::row::{InfoLines, gauge, text};
+use super::row::{InfoLines, counter, gauge, text};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
@@ -71,7 +73,7 @@ fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Replicas within min-replicas-max-lag.")]);
     }
     for (number, replica) in primary.replicas().iter().enumerate() {
-        let rows = vec![
+        let mut rows = vec![
             text("ip", replica.ip()).help("Address of the replica."),
             gauge("port", Number, replica.who.port).help("Port of the replica."),
             text("state", replica.stage().name()).help("Synchronization state of the replica."),
@@ -79,6 +81,17 @@ fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
             gauge("lag", Seconds, replica.silent_ms(s.steady_ms) / 1000)
                 .help("Time since the replica's last acknowledgment."),
         ];
+        if let Some(codec) = replica.codec {
+            let compressed = replica.compressed_bytes.load(Ordering::Relaxed);
+            let uncompressed = replica.uncompressed_bytes.load(Ordering::Relaxed);
+            rows.extend([
+                text("repl_compression", codec.name()).help("Codec of the link."),
+                counter("repl_compressed_bytes", Bytes, compressed)
+                    .help("Size of the stream after compression."),
+                counter("repl_uncompressed_bytes", Bytes, uncompressed)
+                    .help("Size of the stream before compression."),
+            ]);
+        }
         out.group("slave", number.to_string(), rows);
     }
 }

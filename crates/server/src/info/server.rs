@@ -18,15 +18,23 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         text("redis_git_sha1", GIT_SHA).help("Commit of this build, or zeros if it is unknown."),
         text("redis_git_dirty", "0").help("Always 0, as in a Redis built outside a repository."),
         text("redis_build_id", BUILD_ID).help("Hash of the commit and the compiler version, or zeros."),
-        text("redis_mode", {
-            let clustered = s.server.cluster.get().is_some();
-            if clustered { "cluster" } else { "standalone" }
-        })
+        text(
+            "redis_mode",
+            if s.is_clustered { "cluster" } else { "standalone" },
+        )
         .help("Server mode: standalone or cluster."),
         text("os", os()).help("Operating system, release and architecture."),
         gauge("arch_bits", Number, usize::BITS).help("Bits in a pointer."),
         text("monotonic_clock", "POSIX clock_gettime").help("Source of monotonic time."),
-        text("multiplexing_api", "epoll").help("Event notification mechanism."),
+        text(
+            "multiplexing_api",
+            if cfg!(target_os = "linux") {
+                "epoll"
+            } else {
+                "kqueue"
+            },
+        )
+        .help("Event notification mechanism."),
         text("atomicvar_api", "rust-core").help("Implementation of atomic variables."),
         text("gcc_version", "0.0.0").help("Always 0.0.0, as in a Redis built by another compiler."),
         gauge("process_id", Number, std::process::id()).help("Process ID."),

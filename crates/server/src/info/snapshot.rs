@@ -22,6 +22,8 @@ pub struct Database {
     pub expires: usize,
     /// Hashes with fields that expire.
     pub subexpiry: usize,
+    /// Hot values that are on disk too.
+    pub cold_copies: usize,
     /// Size of the tables in bytes, excluding their entries.
     pub overhead: usize,
     /// Sum of the sampled keys' TTLs in ms, and the number of samples.
@@ -54,6 +56,8 @@ pub struct Connections {
 pub struct Snapshot<'a> {
     /// The server.
     pub server: &'a Server,
+    /// True if the reader is to see a cluster node. The standalone port reports a standalone server.
+    pub is_clustered: bool,
     /// The time at which the statistics were collected, in monotonic ms.
     pub steady_ms: i64,
     /// Counters of all threads.
@@ -129,6 +133,7 @@ impl<'a> Snapshot<'a> {
                 sum.keys += db.table.len();
                 sum.overhead += db.table.overhead();
                 sum.expires += db.table.volatile_len();
+                sum.cold_copies += db.cold_copies();
                 sum.subexpiry += db.fields.len();
                 sample(sum, db, now_ms, rng);
             }
@@ -136,6 +141,7 @@ impl<'a> Snapshot<'a> {
         let used = memory::used();
         Self {
             server,
+            is_clustered: server.cluster.get().is_some(),
             steady_ms,
             totals: server.engine.totals(),
             rates: *server.rates.lock(),
@@ -161,6 +167,12 @@ impl<'a> Snapshot<'a> {
         self.server.startup_memory
             + (tables + self.connections.memory) as u64
             + self.server.engine.log.extent().stored()
+    }
+
+    /// Returns the size of the messages that wait to be sent on the cluster bus.
+    pub fn cluster_link_bytes(&self) -> u64 {
+        let cluster = self.server.cluster.get();
+        cluster.map_or(0, |cluster| cluster.plane().group().queued_bytes as u64)
     }
 
     /// Returns the dataset size in bytes.

@@ -5,6 +5,7 @@
 //! writing happen within one poll. The connection itself stores only unsent output and input that cannot be executed
 //! yet. Both are limited in size.
 
+mod relaying;
 mod sending;
 mod waiting;
 
@@ -54,7 +55,7 @@ const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 pub struct Connection {
     stream: ClientStream,
     server: Arc<Server>,
-    session: Session,
+    pub(super) session: Session,
     /// Output not yet written to the socket.
     out: Output,
     /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. It is `Some(true)` if
@@ -156,13 +157,14 @@ impl Connection {
             if self.attached.is_some() {
                 return Poll::Ready(());
             }
+            let has_more = self.session.relay.is_some() && self.poll_relay(cx);
             if self.session.client.is_killed() {
                 if self.session.client.has_flag(flag::MAILBOX_INVALID) {
                     return Poll::Ready(());
                 }
                 if self.session.client.overflowed() {
                     self.note_overflow(self.session.client.mail_len());
-                } else if self.session.client.has_mail() {
+                } else if self.has_mail() {
                     // Try to deliver the messages that were queued before the client was killed. Send only as much as
                     // the socket accepts immediately.
                     self.take_mail();
@@ -170,7 +172,7 @@ impl Connection {
                 let _last_words = self.poll_flush(cx);
                 return Poll::Ready(());
             }
-            if self.session.client.has_mail() {
+            if self.has_mail() {
                 self.take_mail();
             }
             if self.session.client.has_flag(flag::SHARD_CHANNELS_MOVED) {
@@ -181,7 +183,8 @@ impl Connection {
             }
             match self.poll_flush(cx) {
                 Poll::Ready(Err(_)) => return Poll::Ready(()),
-                Poll::Ready(Ok(())) if self.closing => return Poll::Ready(()),
+                Poll::Ready(Ok(())) if self.closing && self.has_answered_all() => return Poll::Ready(()),
+                Poll::Ready(Ok(())) if has_more => cx.waker().wake_by_ref(),
                 Poll::Ready(Ok(())) | Poll::Pending => {}
             }
             self.session
@@ -202,9 +205,9 @@ impl Connection {
                         cx.waker().wake_by_ref();
                         Poll::Pending
                     }
-                    // The client has closed its sending side. Stay open, because a reply is still waiting for the AOF
-                    // or the replicas.
-                    Ok(()) if self.out.is_held() => Poll::Pending,
+                    // The client has closed its sending side. Stay open, because a reply is still waiting for the AOF,
+                    // the replicas or another node.
+                    Ok(()) if self.owes_replies() => Poll::Pending,
                     Ok(()) | Err(_) => Poll::Ready(()),
                 };
             }
@@ -232,7 +235,7 @@ impl Connection {
                 return Poll::Pending;
             }
             if self.eof {
-                return if self.out.is_held() {
+                return if self.owes_replies() {
                     Poll::Pending
                 } else {
                     Poll::Ready(())
@@ -240,7 +243,7 @@ impl Connection {
             }
             match ready!(self.poll_serve(cx)) {
                 Ok(true) => {}
-                Ok(false) if self.out.is_held() => self.eof = true,
+                Ok(false) if self.owes_replies() => self.eof = true,
                 Ok(false) | Err(_) => return Poll::Ready(()),
             }
         }
@@ -319,17 +322,19 @@ impl Connection {
     fn run(&mut self, input: &mut &[u8], w: &mut Worker, cx: &mut Context<'_>) {
         let client = Arc::clone(&self.session.client);
         client.last_active_ms.store(w.steady_ms, Ordering::Relaxed);
-        if client.has_mail() {
+        if self.has_mail() {
             // Send the messages in the client's mailbox first, because they are older than the commands in `input`.
             self.note_mail(client.take_mail(w.reply.buffer()));
         }
         loop {
             let flow = self.session.process(input, w, BATCH_REPLY_BYTES);
-            if client.has_mail() && matches!(flow, Flow::Continue | Flow::Close) {
+            if self.has_mail() && matches!(flow, Flow::Continue | Flow::Close) {
                 self.note_mail(client.take_mail(w.reply.buffer()));
             }
             self.send_reply(w, cx);
             match flow {
+                // A reply may have been dropped, so the client would take the next one for it.
+                Flow::Continue if client.is_killed() => {}
                 Flow::Continue if !input.is_empty() && self.pending() <= self.output_high() => {
                     self.note_memory();
                     continue;
@@ -354,7 +359,7 @@ impl Connection {
     /// finished.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.eof {
-            return if self.pending() == 0 {
+            return if self.pending() == 0 && !self.owes_replies() {
                 Poll::Ready(())
             } else {
                 Poll::Pending
@@ -383,7 +388,7 @@ impl Connection {
             match ready!(n) {
                 Ok(0) | Err(_) => {
                     self.eof = true;
-                    if self.out.is_held() {
+                    if self.owes_replies() {
                         return Poll::Pending;
                     }
                     return Poll::Ready(());

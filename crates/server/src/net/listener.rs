@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use holdfast_acl::Account;
 use holdfast_admin::HttpPeer;
+use holdfast_base_net::bind::{PortKind, Service};
 use holdfast_base_net::stream::ClientStream;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::rows::RowOwner;
@@ -85,7 +86,7 @@ impl TcpAcceptor {
 }
 
 /// Serves an accepted socket on event loop number `lane` until the connection closes.
-async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
+async fn serve(server: Arc<Server>, accepted: Accepted, service: Service, lane: usize) {
     let opened = match accepted {
         // Box the handshake, because its large future would otherwise increase the size of every connection's task.
         Accepted::Tls(stream, peer) => Box::pin(perform_handshake(&server, stream, peer))
@@ -100,7 +101,12 @@ async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
             .inspect_err(|error| tracing::debug!(%error, "a connection closed during setup")),
     }
     .map(Box::new);
-    if let Ok(connection) = opened {
+    if let Ok(mut connection) = opened {
+        match (service, server.forwarding.get()) {
+            (Service::Standalone, Some(forwarding)) => forwarding.enter(&mut connection.session, lane),
+            (Service::Sentinel, _) => crate::sentinel::enter(&server, &mut connection.session),
+            (Service::Node, _) | (Service::Standalone, None) => {}
+        }
         connection::serve(connection, lane).await;
     }
 }
@@ -165,7 +171,7 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
     }
 }
 
-/// Registers a new client and creates its connection.
+/// Creates the client and the connection for a socket.
 fn enter(
     server: &Arc<Server>,
     stream: ClientStream,
@@ -174,19 +180,25 @@ fn enter(
     fd: i32,
     unix: bool,
 ) -> Connection {
-    let client = Arc::new(Client::new(
+    let client = Client::new(
         server.engine.clients.next_id(),
         addr,
         laddr,
         fd,
         server.engine.steady_ms(),
         unix,
-    ));
+    );
     client.set_flag(flag::TLS, matches!(stream, ClientStream::Tls(_)));
     if server.engine.config.cluster_announce_client_external_only() {
         let is_local = unix || client.addr.parse().is_ok_and(holdfast_base_net::subnet::is_local);
         client.set_flag(flag::LOCAL_SUBNET, is_local);
     }
+    register(server, stream, client)
+}
+
+/// Adds a client to the server, and creates its connection.
+pub(super) fn register(server: &Arc<Server>, stream: ClientStream, client: Client) -> Connection {
+    let client = Arc::new(client);
     server.engine.apply_output_limit(&client);
     server.engine.clients.add(Arc::clone(&client));
     tracing::debug!(client = client.id, addr = client.addr, "accepted");
@@ -194,12 +206,12 @@ fn enter(
 }
 
 /// Accepts TCP connections until shutdown.
-pub async fn accept_tcp(server: Arc<Server>, mut listener: TcpAcceptor, tls: bool) {
+pub async fn accept_tcp(server: Arc<Server>, mut listener: TcpAcceptor, kind: PortKind) {
     let _needed = AbortOnPanic;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => match listener.configure(&stream, server.engine.config.tcp_keepalive()) {
-                Ok(()) => admit_tcp(&server, stream, peer, tls),
+                Ok(()) => admit_tcp(&server, stream, peer, kind),
                 Err(error) => tracing::debug!(%error, "a connection could not be set up"),
             },
             Err(error) => accept_failed(&error).await,
@@ -215,7 +227,7 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener) {
             Ok((stream, _)) => match stream.into_std() {
                 Ok(stream) if server.engine.clients.count() < max_clients(&server) => {
                     count_connection(&server, true);
-                    give(&server, Accepted::Unix(stream));
+                    give(&server, Accepted::Unix(stream), Service::Node);
                 }
                 Ok(stream) => refuse(&server, SockRef::from(&stream), MAX_CLIENTS_ERROR),
                 Err(error) => tracing::debug!(%error, "a connection could not be set up"),
@@ -231,6 +243,7 @@ pub fn connect_console(
     server: &Arc<Server>,
     peer: HttpPeer,
     account: Arc<Account>,
+    service: Service,
 ) -> io::Result<UnixStream> {
     let has_room = server.engine.clients.count() < max_clients(server);
     count_connection(server, has_room);
@@ -240,7 +253,11 @@ pub fn connect_console(
     let (admin_end, worker_end) = UnixStream::pair()?;
     admin_end.set_nonblocking(true)?;
     worker_end.set_nonblocking(true)?;
-    give(server, Accepted::Console(worker_end, Box::new(peer), account));
+    give(
+        server,
+        Accepted::Console(worker_end, Box::new(peer), account),
+        service,
+    );
     Ok(admin_end)
 }
 
@@ -258,7 +275,8 @@ fn max_clients(server: &Server) -> usize {
     server.engine.config.maxclients()
 }
 
-fn admit_tcp(server: &Arc<Server>, stream: std::net::TcpStream, peer: SocketAddr, tls: bool) {
+fn admit_tcp(server: &Arc<Server>, stream: std::net::TcpStream, peer: SocketAddr, kind: PortKind) {
+    let PortKind { tls, service } = kind;
     if server.engine.clients.count() >= max_clients(server) {
         refuse(
             server,
@@ -280,7 +298,7 @@ fn admit_tcp(server: &Arc<Server>, stream: std::net::TcpStream, peer: SocketAddr
     } else {
         Accepted::Tcp(stream, peer)
     };
-    give(server, accepted);
+    give(server, accepted, service);
 }
 
 /// Sets `TCP_NODELAY`, and the idle time after which keepalive probes start. Zero disables the probes.
@@ -326,8 +344,8 @@ fn count_connection(server: &Server, welcome: bool) {
         .add(server.engine.rows.of(RowOwner::Shared), &mut counters);
 }
 
-fn give(server: &Arc<Server>, accepted: Accepted) {
-    workers::assign(server, |lane| serve(Arc::clone(server), accepted, lane));
+fn give(server: &Arc<Server>, accepted: Accepted, service: Service) {
+    workers::assign(server, |lane| serve(Arc::clone(server), accepted, service, lane));
 }
 
 #[cfg(test)]

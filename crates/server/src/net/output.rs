@@ -71,6 +71,10 @@ impl Output {
     /// replies to read commands. Such replies stop waiting if the AOF or the replicas fail.
     pub fn mark(&mut self, offset: u64, wrote: bool) {
         let end = self.bytes.len();
+        // A mark without bytes could outlive the buffer's content, and would then release the wrong bytes.
+        if end == self.marks.back().map_or(self.free, |last| last.end) {
+            return;
+        }
         match self.marks.back_mut() {
             Some(last) if last.offset >= offset && (last.wrote || !wrote) => last.end = end,
             Some(_) | None => self.marks.push_back(Mark { offset, end, wrote }),
@@ -243,6 +247,19 @@ mod tests {
         assert_eq!(out.pending(), 4);
         push(&mut out, b"more", Some(5));
         assert_eq!(out.sendable(to(5, false)), b"heldmore");
+    }
+
+    #[test]
+    fn nothing_waits_if_nothing_was_appended() {
+        let mut out = Output::default();
+        push(&mut out, b"", Some(5));
+        assert!(!out.is_held());
+        push(&mut out, b"held", Some(5));
+        push(&mut out, b"", Some(9));
+        assert_eq!(out.sendable(to(5, false)), b"held");
+        out.advance(4);
+        push(&mut out, b"later", Some(20));
+        assert_eq!(out.sendable(to(9, false)), b"");
     }
 
     #[test]

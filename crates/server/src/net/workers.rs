@@ -6,12 +6,16 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
+use holdfast_base_net::stream::ClientStream;
 use holdfast_base_threads::event_loop::EventLoop;
 use holdfast_base_threads::pool::{LoopPool, PoolOptions};
+use holdfast_engine::client::Client;
 use holdfast_engine::rows::STANDBY_THREADS;
+use holdfast_engine::session::relay::Relay;
 use holdfast_engine::worker::Worker;
+use holdfast_forwarding::{Host, Task};
 
-use crate::net::connection;
+use crate::net::{connection, listener};
 use crate::panic_report::AbortOnPanic;
 use crate::server::Server;
 
@@ -84,11 +88,39 @@ pub fn assign<F: Future<Output = ()> + Send + 'static>(server: &Arc<Server>, ser
         .get()
         .expect("the workers start before the listeners");
     let (lane, event_loop) = workers.choose(server);
-    let (count, task) = (event_loop.count_connection(), serve(lane));
+    spawn_connection(event_loop, serve(lane));
+}
+
+fn spawn_connection(event_loop: &Arc<EventLoop>, task: impl Future<Output = ()> + Send + 'static) {
+    let count = event_loop.count_connection();
     event_loop.spawn(async move {
         task.await;
         drop(count);
     });
+}
+
+impl Host for Server {
+    fn assign(self: Arc<Self>, create: Box<dyn FnOnce(usize) -> Task + '_>) {
+        assign(&self, create);
+    }
+
+    fn spawn(&self, lane: usize, task: Task) {
+        let workers = self.workers.get().expect("the workers start before forwarding");
+        let event_loop = workers.loops.get(lane).or(workers.spare.get());
+        spawn_connection(event_loop.expect("the caller runs on that loop"), task);
+    }
+
+    fn serve(
+        self: Arc<Self>,
+        lane: usize,
+        stream: ClientStream,
+        client: Client,
+        relay: Box<dyn Relay>,
+    ) -> Task {
+        let mut connection = Box::new(listener::register(&self, stream, client));
+        connection.session.set_relay(relay);
+        Box::pin(connection::serve(connection, lane))
+    }
 }
 
 impl Workers {

@@ -7,10 +7,12 @@ fn a_slow_command_within_a_pipeline_is_logged_and_no_other() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     let fast = "SET k v\nGET k\n".repeat(20);
-    fixture.run(&mut s, &format!("{fast}DEBUG SLEEP 0.02\n{fast}"));
+    // On a busy machine, any command can exceed the default of 10 ms.
+    fixture.run(&mut s, "CONFIG SET slowlog-log-slower-than 900000");
+    fixture.run(&mut s, &format!("{fast}DEBUG SLEEP 1.00\n{fast}"));
     let log = fixture.run(&mut s, "SLOWLOG GET -1");
     assert!(log.starts_with("*1 *6 "), "{log}");
-    assert!(log.contains("*3 $5 DEBUG $5 SLEEP $4 0.02 "), "{log}");
+    assert!(log.contains("*3 $5 DEBUG $5 SLEEP $4 1.00 "), "{log}");
 }
 
 #[test]

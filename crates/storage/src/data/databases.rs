@@ -45,7 +45,7 @@ impl Data<'_, '_> {
                     at.is_some_and(|at| table.get(at).kind() == Kind::Stream)
                 });
                 self.effects.ready.extend(gone.map(|key| (db, key.into())));
-                let table = keyspace.take_table(&mut shard.dbs[db as usize]);
+                let table = keyspace.take_table(&mut shard.dbs[db as usize], &mut self.effects.garbage);
                 removed += table.len() as u64;
                 match &shard.snapshot {
                     Some(cut) if shard.dbs[db as usize].unwalked.is_some() => {

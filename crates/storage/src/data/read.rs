@@ -114,6 +114,18 @@ impl Data<'_, '_> {
         Some(self.entry(s, pos).expire_at_ms())
     }
 
+    /// Returns [`ValueRef::length`] of a value of type `kind`, which may be cold, or 0 if the key does not exist.
+    ///
+    /// # Errors
+    /// Returns an error if the key holds another type.
+    #[inline]
+    pub fn length(&mut self, key: &[u8], kind: Kind) -> Result<usize, WrongType> {
+        match self.get(key) {
+            Some(value) if value.kind() != kind => Err(WrongType),
+            value => Ok(value.map_or(0, |value| value.length())),
+        }
+    }
+
     /// Returns a collection for reading: `data.read::<List>(key)?`.
     pub fn read<T: Collection>(&mut self, key: &[u8]) -> Result<Option<&T>, WrongType> {
         match self.get(key) {

@@ -244,6 +244,7 @@ fn as_string(value: Option<ValueRef<'_>>) -> Result<Option<StrRef<'_>>, WrongTyp
         Some(ValueRef::Int(i)) => Ok(Some(StrRef::Int(i))),
         Some(ValueRef::Str { bytes, .. }) => Ok(Some(StrRef::Bytes(bytes))),
         Some(ValueRef::Heap(h)) => Ok(Some(StrRef::Heap(h))),
+        Some(ValueRef::Cold(cold)) => cold.unexpected(),
         Some(
             ValueRef::List(_)
             | ValueRef::Set(_)

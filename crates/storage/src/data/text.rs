@@ -33,6 +33,7 @@ pub(super) fn edit_text<R>(entry: &mut Entry, change: impl FnOnce(&mut Vec<u8>) 
     let mut text = match entry.value() {
         ValueRef::Int(i) => scratch(itoa::Buffer::new().format(i).as_bytes()),
         ValueRef::Str { bytes, .. } if bytes.len() <= MAX_INLINE_EDIT_BYTES => scratch(bytes),
+        ValueRef::Cold(cold) => cold.unexpected(),
         ValueRef::Str { .. }
         | ValueRef::Heap(_)
         | ValueRef::List(_)

@@ -61,7 +61,7 @@ fn contents(keyspace: &Keyspace) -> Vec<(usize, Vec<u8>)> {
                     .flat_map(|entry| entry.fields)
                     .map(|(_, value)| value),
             ),
-            ValueRef::Int(_) | ValueRef::Extension(_) => unreachable!(),
+            ValueRef::Int(_) | ValueRef::Extension(_) | ValueRef::Cold(_) => unreachable!(),
         }
     }
     items

@@ -8,6 +8,7 @@
 
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use super::member_index::MemberIndex;
 use super::member_slab::{MemberId, MemberSlab};
@@ -34,7 +35,6 @@ pub struct BigZset {
     slab: MemberSlab,
     index: MemberIndex,
     tree: ScoreTree,
-    hasher: foldhash::quality::RandomState,
     /// The scan position of a running snapshot, and the old scores that the snapshot still needs.
     pub(crate) undo: UndoSlot<Seen, f64>,
 }
@@ -52,7 +52,6 @@ impl BigZset {
             slab: MemberSlab::new(),
             index: MemberIndex::new(),
             tree: ScoreTree::new(),
-            hasher: foldhash::quality::RandomState::default(),
             undo: UndoSlot::default(),
         }
     }
@@ -111,8 +110,7 @@ impl BigZset {
             ScoreEntry { score, id },
             place_of(slab, ScoreEntry { score, id }, member),
         );
-        self.index
-            .insert(hash, id, |id| hash_with(&self.hasher, slab.member(id)));
+        self.index.insert(hash, id, |id| member_hash(slab.member(id)));
         None
     }
 
@@ -145,7 +143,7 @@ impl BigZset {
                 }
                 let member = self.slab.member(id);
                 each(member, score);
-                let hash = hash_with(&self.hasher, member);
+                let hash = member_hash(member);
                 self.index.remove(hash, id);
                 self.slab.free(id);
             }
@@ -209,7 +207,7 @@ impl BigZset {
     }
 
     fn hash(&self, member: &[u8]) -> u64 {
-        hash_with(&self.hasher, member)
+        member_hash(member)
     }
 
     fn find(&self, hash: u64, member: &[u8]) -> Option<MemberId> {
@@ -314,8 +312,10 @@ fn place_of<'a>(slab: &'a MemberSlab, entry: ScoreEntry, member: &'a [u8]) -> im
     }
 }
 
-fn hash_with(hasher: &foldhash::quality::RandomState, member: &[u8]) -> u64 {
-    let mut hasher = hasher.build_hasher();
+/// Hashes a member. All sorted sets use one seed, so that a ZSCAN cursor stays valid when its set goes cold and back.
+fn member_hash(member: &[u8]) -> u64 {
+    static STATE: LazyLock<foldhash::quality::RandomState> = LazyLock::new(Default::default);
+    let mut hasher = STATE.build_hasher();
     hasher.write(member);
     hasher.finish()
 }

@@ -14,6 +14,8 @@
 //! A 16-byte key with an 8-byte value takes 32 bytes in total. For the same data, Redis allocates a dict entry, a key
 //! string and an object.
 //!
+//! A cold value ([`crate::cold`]) uses both the word and the value bytes.
+//!
 //! Size classes are up to a quarter apart, and values often have round sizes. The header and the key would push a value
 //! of 1,000 bytes from the class of 1,024 into that of 1,280. Such a value gets an allocation of its own.
 //!
@@ -25,6 +27,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::marker::PhantomData;
 use std::num::NonZeroU32;
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -32,6 +35,7 @@ use super::packed_str::PackedStr;
 use super::relocate::{Defragment, Relocator};
 use super::size_class;
 use crate::access::Usage;
+use crate::cold::{ColdGroup, ColdRef, ColdValue};
 use crate::features::DataFeatures;
 use crate::types::extension::Extension;
 use crate::types::hash::Hash;
@@ -60,6 +64,7 @@ const PAYLOAD_MASK: u8 = 0x0F;
 const TTL: u8 = 0x10;
 const LONG: u8 = 0x20;
 const RAW: u8 = 0x40;
+const INCOMPRESSIBLE: u8 = 0x80;
 
 // The `P_*` constants say how an entry stores its value. They are unrelated to the discriminants of `Kind`.
 const P_INT: u8 = 0;
@@ -73,6 +78,8 @@ const P_STREAM: u8 = 7;
 const P_EXTENSION: u8 = 8;
 /// A string like `P_INLINE`, but in a [`PackedStr`].
 const P_SPLIT: u8 = 9;
+/// The word is an `Arc<ColdGroup>`.
+const P_COLD: u8 = 10;
 
 const _: () = {
     assert!(size_of::<List>() == 8 && align_of::<List>() <= 8);
@@ -81,14 +88,14 @@ const _: () = {
     assert!(size_of::<Zset>() == 8 && align_of::<Zset>() <= 8);
     assert!(size_of::<Stream>() == 8 && align_of::<Stream>() <= 8);
     assert!(size_of::<Extension>() == 8 && align_of::<Extension>() <= 8);
-    assert!(size_of::<Box<HeapStr>>() == 8);
+    assert!(size_of::<Box<HeapStr>>() == 8 && size_of::<Arc<ColdGroup>>() == 8);
     assert!(size_of::<Option<Entry>>() == 6);
 };
 
 /// An owning pointer to an entry. It takes 6 bytes, because addresses have 48 bits (ADR 0046).
 #[repr(C, packed(2))]
 pub struct Entry {
-    /// Bits 3 to 31 of the address, plus [`POINTER_PRESENT`] and [`POINTER_EXPIRES`].
+    /// Bits 3 to 31 of the address, plus [`POINTER_PRESENT`], [`POINTER_EXPIRES`] and [`POINTER_ON_DISK`].
     low: NonZeroU32,
     /// Bits 32 to 47 of the address.
     high: u16,
@@ -99,6 +106,8 @@ pub struct Entry {
 const POINTER_PRESENT: NonZeroU32 = NonZeroU32::MIN;
 /// A copy of the header's `TTL` flag. With it, a search for expired keys need not read the other entries.
 const POINTER_EXPIRES: u32 = 2;
+/// Set if the value is on disk. With it, a search for values in memory need not read the other entries.
+const POINTER_ON_DISK: u32 = 4;
 
 // SAFETY: an entry owns all the data that it points to, and every owned type is `Send` (checked below).
 unsafe impl Send for Entry {}
@@ -111,6 +120,7 @@ const _: () = {
     send::<Stream>();
     send::<Extension>();
     send::<HeapStr>();
+    send::<Arc<ColdGroup>>();
 };
 
 /// The fixed part of an entry, decoded.
@@ -181,6 +191,64 @@ impl Entry {
             Value::Zset(v) => Self::new_word(key, P_ZSET, v, expire_at_ms),
             Value::Stream(v) => Self::new_word(key, P_STREAM, v, expire_at_ms),
             Value::Extension(v) => Self::new_word(key, P_EXTENSION, v, expire_at_ms),
+            Value::Cold(v) => v.as_ref().to_entry(key, expire_at_ms),
+        }
+    }
+
+    /// Creates an entry with a cold value. [`crate::cold`] defines `bytes`.
+    pub(crate) fn new_cold(
+        key: &[u8],
+        group: &Arc<ColdGroup>,
+        bytes: &[u8],
+        expire_at_ms: Option<i64>,
+    ) -> Self {
+        assert!(u32::try_from(bytes.len()).is_ok());
+        let shape = EntryHeader::new(P_COLD, key.len(), bytes.len(), expire_at_ms.is_some(), false);
+        let mut entry = Self::alloc(shape, key, expire_at_ms);
+        // SAFETY: `P_COLD` reserves an 8-byte word at this 8-aligned offset.
+        unsafe { (entry.start().add(shape.word_at()).cast::<Arc<ColdGroup>>()).write(Arc::clone(group)) };
+        entry.write_inline(shape, bytes);
+        ColdRef(&entry).count();
+        if ColdRef(&entry).is_on_disk() {
+            entry.low = { entry.low } | POINTER_ON_DISK;
+        }
+        entry
+    }
+
+    /// Returns `true` if the value is packed or on disk.
+    #[inline]
+    pub fn is_cold(&self) -> bool {
+        self.payload() == P_COLD
+    }
+
+    /// Returns `true` if the value is on disk. Does not read the entry's memory.
+    #[inline]
+    pub fn is_on_disk(&self) -> bool {
+        let low = self.low;
+        low.get() & POINTER_ON_DISK != 0
+    }
+
+    /// Returns the `group` and the `bytes` that were given to [`Self::new_cold`]. Panics if the value is not cold.
+    pub(crate) fn cold_parts(&self) -> (&Arc<ColdGroup>, &[u8]) {
+        let s = self.shape();
+        assert_eq!(s.payload, P_COLD);
+        // SAFETY: `new_cold` has initialized the word and the bytes, and they stay valid until the entry is dropped.
+        unsafe {
+            let bytes = std::slice::from_raw_parts(self.start().add(s.value_at()), s.vlen);
+            (&*self.start().add(s.word_at()).cast(), bytes)
+        }
+    }
+
+    /// Returns `true` if the last attempt to make the value cold failed, so that the next may be skipped.
+    pub(crate) fn is_incompressible(&self) -> bool {
+        self.byte(0) & INCOMPRESSIBLE != 0
+    }
+
+    /// Sets the result of [`Self::is_incompressible`].
+    pub(crate) fn set_incompressible(&mut self, is_set: bool) {
+        if self.is_incompressible() != is_set {
+            // SAFETY: byte 0 belongs to the header. This flag does not affect the layout.
+            unsafe { self.start().write(self.byte(0) ^ INCOMPRESSIBLE) };
         }
     }
 
@@ -288,7 +356,7 @@ impl Entry {
             P_HASH => Kind::Hash,
             P_ZSET => Kind::Zset,
             P_STREAM => Kind::Stream,
-            P_EXTENSION => self.value().kind(),
+            P_EXTENSION | P_COLD => self.value().kind(),
             other => unreachable!("entry with payload kind {other}"),
         }
     }
@@ -310,7 +378,7 @@ impl Entry {
     #[inline]
     pub(crate) fn counted_features(&self) -> DataFeatures {
         match self.payload() {
-            P_STREAM | P_EXTENSION => DataFeatures::of(self.value()),
+            P_STREAM | P_EXTENSION | P_COLD => DataFeatures::of(self.value()),
             _ => DataFeatures::NONE,
         }
     }
@@ -383,6 +451,7 @@ impl Entry {
                 P_ZSET => ValueRef::Zset(&*word.cast::<Zset>()),
                 P_STREAM => ValueRef::Stream(&*word.cast::<Stream>()),
                 P_EXTENSION => ValueRef::Extension(&*word.cast::<Extension>()),
+                P_COLD => ValueRef::Cold(ColdRef(self)),
                 other => unreachable!("entry with payload kind {other}"),
             }
         }
@@ -410,6 +479,7 @@ impl Entry {
                 P_ZSET => ValueMut::Zset(&mut *word.cast::<Zset>()),
                 P_STREAM => ValueMut::Stream(&mut *word.cast::<Stream>()),
                 P_EXTENSION => ValueMut::Extension(&mut *word.cast::<Extension>()),
+                P_COLD => ValueMut::Cold,
                 other => unreachable!("entry with payload kind {other}"),
             }
         }
@@ -443,11 +513,17 @@ impl Entry {
 
     /// Replaces this entry with `new`, but keeps the access data and the epoch. Returns the old value if it owned an
     /// allocation.
-    fn exchange(&mut self, mut new: Self) -> Option<Value> {
+    fn exchange(&mut self, new: Self) -> Option<Value> {
+        self.swap_payload(new).take_owned()
+    }
+
+    /// Like [`Self::exchange`], but returns the old entry.
+    #[inline]
+    pub(crate) fn swap_payload(&mut self, mut new: Self) -> Self {
         new.set_access(self.access());
         new.set_usage(self.usage());
         new.set_epoch(self.epoch());
-        std::mem::replace(self, new).take_owned()
+        std::mem::replace(self, new)
     }
 
     /// Replaces the value with an integer. If the old value was also an integer, the entry is updated in place.
@@ -473,6 +549,7 @@ impl Entry {
             let bytes = match self.value() {
                 ValueRef::Int(i) => Bytes::copy_from_slice(itoa::Buffer::new().format(i).as_bytes()),
                 ValueRef::Str { bytes, .. } => Bytes::copy_from_slice(bytes),
+                ValueRef::Cold(cold) => cold.unexpected(),
                 ValueRef::Heap(_)
                 | ValueRef::List(_)
                 | ValueRef::Set(_)
@@ -495,7 +572,8 @@ impl Entry {
             | ValueMut::Hash(_)
             | ValueMut::Zset(_)
             | ValueMut::Stream(_)
-            | ValueMut::Extension(_) => None,
+            | ValueMut::Extension(_)
+            | ValueMut::Cold => None,
         }
     }
 
@@ -505,6 +583,7 @@ impl Entry {
             ValueRef::Str { bytes, raw: false } => Value::Str(bytes.into()),
             ValueRef::Str { bytes, raw: true } => Value::RawStr(bytes.into()),
             ValueRef::Int(i) => Value::Int(i),
+            ValueRef::Cold(_) => Value::Cold(ColdValue(self)),
             ValueRef::Heap(_)
             | ValueRef::List(_)
             | ValueRef::Set(_)
@@ -550,8 +629,8 @@ impl Entry {
         let (Ok(high), false) = (u16::try_from(address >> 32), start.is_null()) else {
             handle_alloc_error(layout)
         };
-        let expires = if self.has_expiry() { POINTER_EXPIRES } else { 0 };
-        (self.low, self.high) = (POINTER_PRESENT | address as u32 | expires, high);
+        let flags = { self.low }.get() & (POINTER_EXPIRES | POINTER_ON_DISK);
+        (self.low, self.high) = (POINTER_PRESENT | address as u32 | flags, high);
     }
 
     #[inline(always)]
@@ -687,10 +766,10 @@ impl Entry {
     }
 
     /// Moves a separately allocated value out of the entry and replaces it with the integer 0. Dropping the entry then
-    /// frees only the entry itself. Returns `None` for integers and for strings that are private to the entry.
+    /// frees only the entry itself. Returns `None` for integers, cold values and strings that are private to the entry.
     fn take_owned(&mut self) -> Option<Value> {
         let s = self.shape();
-        if matches!(s.payload, P_INT | P_INLINE | P_SPLIT) {
+        if matches!(s.payload, P_INT | P_INLINE | P_SPLIT | P_COLD) {
             return None;
         }
         // SAFETY: the word holds an initialized value, and `s.payload` gives its type. The value cannot be moved out
@@ -728,7 +807,7 @@ impl Defragment for Entry {
             }
         }
         match self.value_mut() {
-            ValueMut::Int(_) | ValueMut::Str(_) | ValueMut::Extension(_) => false,
+            ValueMut::Int(_) | ValueMut::Str(_) | ValueMut::Extension(_) | ValueMut::Cold => false,
             ValueMut::Heap(text) => {
                 relocator.boxed(text);
                 text.relocate(relocator);
@@ -743,12 +822,24 @@ impl Defragment for Entry {
     }
 }
 
+impl Entry {
+    /// Releases the group of a cold value. Only `drop` may call this.
+    #[cold]
+    fn release_cold(&mut self) {
+        ColdRef(self).uncount();
+        // SAFETY: `uncount` has checked that the word holds the group, which is not used again.
+        unsafe { (self.start().add(self.shape().word_at()).cast::<Arc<ColdGroup>>()).drop_in_place() };
+    }
+}
+
 impl Drop for Entry {
     fn drop(&mut self) {
         drop(self.take_owned());
         if let Some(text) = self.split() {
             // SAFETY: the value is initialized, and is not used again.
             unsafe { text.drop_in_place() };
+        } else if self.is_cold() {
+            self.release_cold();
         }
         let layout = self.shape().layout();
         // SAFETY: the pointer came from `alloc` or `realloc`, called with exactly the entry's current layout.

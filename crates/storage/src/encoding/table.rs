@@ -63,8 +63,18 @@ fn lower_bound(min_expire_ms: i64, expire_at_ms: i64) -> i64 {
     min_expire_ms.min(expire_at_ms).min(i64::MAX - 1)
 }
 
-/// An entry's position, valid until the next insertion or removal. It is one word, so that it is passed in a register.
+/// The entries that [`KeyTable::sweep`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Selection {
+    All,
+    /// Those with an expiry.
+    Volatile,
+    /// Those whose value is not on disk.
+    InMemory,
+}
+
+/// An entry's position, valid until the next insertion or removal. It is one word, so that it is passed in a register.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Pos(NonZeroU64);
 
 impl Pos {
@@ -397,16 +407,18 @@ impl KeyTable {
     }
 
     /// Appends the positions of the entries in `count` buckets to `out`, and prefetches those entries. Begins with bucket
-    /// number `start` and wraps around, but visits no bucket twice. Stops early when `out` has `enough` items. If
-    /// `volatile` is set, leaves out entries without an expiry. Returns the number of the next bucket.
+    /// number `start` and wraps around, but visits no bucket twice. Stops early when `out` has `enough` items.
+    /// Returns the number of the next bucket.
+    #[inline]
     pub(crate) fn sweep(
         &self,
         start: usize,
         count: usize,
-        volatile: bool,
+        selection: Selection,
         enough: usize,
         out: &mut Vec<Pos>,
     ) -> usize {
+        let (volatile, in_memory) = (selection == Selection::Volatile, selection == Selection::InMemory);
         if volatile && self.volatile == 0 {
             return start;
         }
@@ -421,7 +433,7 @@ impl KeyTable {
             let (chunk, b) = (&self.chunks[index >> CHUNK_BITS], index & (CHUNK - 1));
             if !volatile || chunk.min_expire_ms != i64::MAX {
                 let mut offer = |slot: usize, entry: &Entry| {
-                    if !volatile || entry.has_expiry() {
+                    if (!volatile || entry.has_expiry()) && !(in_memory && entry.is_on_disk()) {
                         entry.prefetch_header();
                         out.push(Pos::new(index, slot));
                     }

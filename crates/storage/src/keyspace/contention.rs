@@ -6,9 +6,13 @@
 //! holder has to wake the others. A thread that keeps waiting for the same lock therefore sleeps for a fixed time, and
 //! the holder runs undisturbed. This is the concurrency restriction of Dice, "Malthusian Locks" (EuroSys 2017).
 //!
+//! A lock is not fair: a thread that unlocks and locks again wins against a parked thread, which needs time to wake up.
+//! Background work locks the same shard many times in a row, so it must [let such threads pass](ParkedThreads::let_pass).
+//!
 //! Must not know: what the locks protect.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -27,6 +31,12 @@ const SATURATION_DEBT: Duration = Duration::from_micros(20);
 const MAX_DEBT: Duration = Duration::from_micros(60);
 /// Time for which a thread leaves a saturated lock to the others.
 const STEP_ASIDE_TIME: Duration = Duration::from_micros(200);
+/// Interval at which background work checks whether a parked thread has taken the lock.
+const LET_PASS_INTERVAL: Duration = Duration::from_micros(20);
+
+/// The number of threads that have stopped spinning for one lock, and do not have it yet.
+#[derive(Debug, Default)]
+pub(super) struct ParkedThreads(AtomicU32);
 
 /// A thread's recent waits.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +54,11 @@ thread_local! {
 }
 
 /// Locks `lock`. Returns `None` after about `timeout`.
-pub(super) fn lock_for<T>(lock: &Mutex<T>, timeout: Duration) -> Option<MutexGuard<'_, T>> {
+pub(super) fn lock_for<'l, T>(
+    lock: &'l Mutex<T>,
+    parked: &ParkedThreads,
+    timeout: Duration,
+) -> Option<MutexGuard<'l, T>> {
     if let Some(guard) = lock.try_lock() {
         return Some(guard);
     }
@@ -58,7 +72,7 @@ pub(super) fn lock_for<T>(lock: &Mutex<T>, timeout: Duration) -> Option<MutexGua
             now = Instant::now();
         }
         if now - began >= MAX_SPIN {
-            break lock.try_lock_for(timeout)?;
+            break parked.during(|| lock.try_lock_for(timeout))?;
         }
         if let Some(guard) = lock.try_lock() {
             break guard;
@@ -98,6 +112,27 @@ pub(super) fn forget_other_locks<T>(held: &Mutex<T>) {
 
 fn address<T>(lock: &Mutex<T>) -> usize {
     std::ptr::from_ref(lock).addr()
+}
+
+impl ParkedThreads {
+    /// Counts the calling thread while it runs `wait`.
+    pub(super) fn during<R>(&self, wait: impl FnOnce() -> R) -> R {
+        self.0.fetch_add(1, Relaxed);
+        let result = wait();
+        self.0.fetch_sub(1, Relaxed);
+        result
+    }
+
+    /// Sleeps while `lock` is free and a parked thread is about to take it.
+    pub(super) fn let_pass<T>(&self, lock: &Mutex<T>) {
+        while !self.is_empty() && !lock.is_locked() {
+            std::thread::sleep(LET_PASS_INTERVAL);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.load(Relaxed) == 0
+    }
 }
 
 impl Waits {

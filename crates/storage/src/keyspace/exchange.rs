@@ -66,7 +66,7 @@ impl Locked<'_> {
             (shard.epoch, shard.unfinished, shard.snapshot) = (new.epoch, new.unfinished, None);
             let tables = old
                 .into_values()
-                .map(|db| db.table)
+                .flat_map(|db| [db.table, db.copies.0.map(|table| *table).unwrap_or_default()])
                 .filter(|table| !table.is_empty());
             effects.garbage.extend(tables.map(Garbage::Table));
         }

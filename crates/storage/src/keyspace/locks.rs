@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::contention::{forget_other_locks, lock_for, step_aside_if_saturated};
+use super::contention::{ParkedThreads, forget_other_locks, lock_for, step_aside_if_saturated};
 use super::{Keyspace, Shard};
 
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
@@ -137,6 +137,17 @@ impl Keyspace {
         }
     }
 
+    /// Locks one shard for a step of background work. A thread that has waited for the previous step goes first.
+    pub fn lock_for_step(&self, shard: u16) -> Locked<'_> {
+        self.let_waiters_pass(shard);
+        self.lock_one(shard)
+    }
+
+    /// Sleeps while the shard is free and a thread that has waited for it is about to take it.
+    pub fn let_waiters_pass(&self, shard: u16) {
+        self.parked[usize::from(shard)].let_pass(&self.shards[usize::from(shard)].0);
+    }
+
     /// Locks several shards, in ascending order.
     pub fn lock(&self, set: &ShardSet) -> Locked<'_> {
         self.lock_while(set, None).expect("this wait is never cancelled")
@@ -166,7 +177,11 @@ impl Keyspace {
     pub fn extend_permit_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
         step_aside_if_saturated([&self.extender.0].into_iter());
         loop {
-            if let Some(right) = lock_for(&self.extender.0, GIVE_UP_CHECK_INTERVAL) {
+            if let Some(right) = lock_for(
+                &self.extender.0,
+                &ParkedThreads::default(),
+                GIVE_UP_CHECK_INTERVAL,
+            ) {
                 forget_other_locks(&self.extender.0);
                 return Some(Extender(right));
             }
@@ -252,9 +267,9 @@ impl Keyspace {
         give_up: Option<&AtomicBool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         self.contended.0.fetch_add(1, Ordering::Relaxed);
-        let (lock, mut stall) = (&self.shards[shard].0, None);
+        let mut stall = None;
         loop {
-            if let Some(guard) = lock_for(lock, GIVE_UP_CHECK_INTERVAL) {
+            if let Some(guard) = self.wait_briefly(shard) {
                 return Ok(guard);
             }
             stall.get_or_insert_with(|| self.note_stall());
@@ -279,11 +294,14 @@ impl Keyspace {
     #[cold]
     fn wait_without_limit(&self, shard: usize) -> MutexGuard<'_, Shard> {
         self.contended.0.fetch_add(1, Ordering::Relaxed);
-        let lock = &self.shards[shard].0;
-        lock_for(lock, GIVE_UP_CHECK_INTERVAL).unwrap_or_else(|| {
+        self.wait_briefly(shard).unwrap_or_else(|| {
             let _stall = self.note_stall();
-            lock.lock()
+            self.parked[shard].during(|| self.shards[shard].0.lock())
         })
+    }
+
+    fn wait_briefly(&self, shard: usize) -> Option<MutexGuard<'_, Shard>> {
+        lock_for(&self.shards[shard].0, &self.parked[shard], GIVE_UP_CHECK_INTERVAL)
     }
 
     fn note_stall(&self) -> StallGuard<'_> {

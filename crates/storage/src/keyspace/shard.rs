@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::db_list::DbList;
 use super::waiting::{WaitQueue, WaitTicket, Waiting};
+use crate::cold::Copies;
 use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
 use crate::features::{DataFeatures, FeatureCounts};
@@ -33,6 +34,8 @@ pub struct Db {
     /// The position in this table where the running snapshot continues its scan. `None` once the table is fully
     /// scanned.
     pub(crate) unwalked: Option<u64>,
+    /// The cold copies of hot values.
+    pub(crate) copies: Copies,
 }
 
 /// Sees the keys of a shard before they are changed or removed. It does not see flushes and swaps of databases.
@@ -82,8 +85,10 @@ type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 pub struct Shard {
     /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
-    /// True if `snapshot` or `observer` may be set, so that a write needs only one test for both.
+    /// True if `snapshot`, `observer` or `keeps_copies` may be set, so that a write needs only one test for all.
     pub(crate) saves_pre_images: bool,
+    /// True if a database may have [`Copies`].
+    pub(crate) keeps_copies: bool,
     /// Keys that are being watched for changes.
     watched: KeyMap<KeyWatchers>,
     /// This shard's part of each database.
@@ -158,6 +163,9 @@ impl Shard {
                 from.features.update(entry.counted_features(), DataFeatures::NONE);
                 to.features.update(DataFeatures::NONE, entry.counted_features());
                 to.table.insert(key_hash, entry, hash);
+                if let Some(copy) = from.copies.remove(key) {
+                    target.keep_copy(db, copy);
+                }
             }
             if !self.watched.is_empty() {
                 target

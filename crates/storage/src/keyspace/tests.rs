@@ -89,6 +89,22 @@ fn a_wait_gives_up_when_asked() {
 }
 
 #[test]
+fn a_step_of_background_work_lets_a_waiting_thread_go_first() {
+    let keyspace = Keyspace::new(1, 4);
+    for round in 1..=20 {
+        let step = keyspace.lock_for_step(2);
+        thread::scope(|scope| {
+            scope.spawn(|| keyspace.lock_one(2).note_logged(round));
+            while keyspace.stalled_threads.load(Ordering::SeqCst) == 0 || keyspace.parked[2].is_empty() {
+                thread::yield_now();
+            }
+            drop(step);
+            assert_eq!(keyspace.lock_for_step(2).logged_to(), round);
+        });
+    }
+}
+
+#[test]
 fn one_thread_at_a_time_may_extend() {
     let keyspace = Keyspace::new(1, 4);
     let give_up = AtomicBool::new(true);

@@ -48,6 +48,7 @@ impl Image {
             Value::Heap(_) | Value::List(_) | Value::Stream(_) => handles(),
             Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
+            Value::Cold(cold) => cold.0.allocation_size(),
             Value::Extension(value) => value.duplicate_bytes(),
             Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(1),
         };
@@ -315,6 +316,7 @@ fn image_of(entry: &mut Entry) -> Value {
         | ValueMut::Hash(_)
         | ValueMut::Zset(_)
         | ValueMut::Stream(_)
-        | ValueMut::Extension(_) => entry.value().duplicate(),
+        | ValueMut::Extension(_)
+        | ValueMut::Cold => entry.value().duplicate(),
     }
 }

@@ -37,6 +37,9 @@ pub enum SnapshotError {
     /// The snapshot was aborted with `SnapshotCut::give_up`.
     #[error("the snapshot was aborted: it did not keep pace with the writers")]
     GivenUp,
+    /// A value cannot be read from disk. The server log names its key.
+    #[error(transparent)]
+    Unreadable(#[from] crate::cold::ColdError),
     /// The whole data set was replaced.
     #[error("the dataset was replaced")]
     Replaced,

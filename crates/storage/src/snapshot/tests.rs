@@ -48,7 +48,7 @@ fn plain(value: ValueRef<'_>) -> Plain {
             let fields = hash.iter_all().map(|(f, v, at)| (f.to_vec(), (v.to_vec(), at)));
             Plain::Hash(fields.collect())
         }
-        ValueRef::Extension(_) => unreachable!("these tests define no extension type"),
+        ValueRef::Extension(_) | ValueRef::Cold(_) => unreachable!("these tests have no such values"),
         ValueRef::Stream(stream) => {
             let of = |entry: crate::types::stream::StreamEntry<'_>| {
                 let fields: Vec<_> = entry.fields.map(|(f, v)| (f.to_vec(), v.to_vec())).collect();

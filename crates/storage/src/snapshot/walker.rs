@@ -2,17 +2,19 @@
 //!
 //! Must not know: what the sink does with the data.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::cut::{Image, SnapshotCut, defer};
 use super::{KeyMeta, SnapshotError, SnapshotSink, WalkProgress, meta_of};
+use crate::cold::{ColdRead, ColdSweep};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
 use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
-use crate::value::{ValueMut, ValueRef};
+use crate::value::{Value, ValueMut, ValueRef};
 
 /// Minimum size of a long string, in bytes. The walker keeps a reference to a long string, and writes it to the sink
 /// only after unlocking the shard.
@@ -21,6 +23,8 @@ const LONG_STRING_BYTES: usize = 32 << 10;
 const SLICE_ENTRIES: usize = if cfg!(test) { 16 } else { 256 };
 /// A scan step ends once it has written this many bytes to the sink.
 const SLICE_BYTES: usize = 32 << 10;
+/// The bytes of saved old values that are read from disk at the same time, unless one value is larger.
+const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// A scanner that reads the data as it was when the scanner was created.
 ///
@@ -33,6 +37,10 @@ pub struct Walker<'k> {
     next_shard: u16,
     /// The `UndoOrigin::id` of the big collection that is currently being written to the sink.
     open: Option<u64>,
+    /// The records on disk that have not been looked up yet.
+    sweep: Option<Box<dyn ColdSweep>>,
+    /// The rest of a batch of saved old values.
+    images: VecDeque<Image>,
 }
 
 impl<'k> Walker<'k> {
@@ -56,7 +64,14 @@ impl<'k> Walker<'k> {
             cut,
             next_shard: 0,
             open: None,
+            sweep: locked.keyspace().cold_store.get().map(|store| store.sweep()),
+            images: VecDeque::new(),
         })
+    }
+
+    /// Reads values from disk one by one instead of reading all files. This is faster if the sink wants few keys.
+    pub fn skip_sweep(&mut self) {
+        self.sweep = None;
     }
 
     /// Returns the snapshot state that this walker shares with threads that run write commands.
@@ -86,12 +101,11 @@ impl<'k> Walker<'k> {
             }
             return Ok(WalkProgress::More);
         }
-        if let Some(images) = self.cut.images.pop() {
-            for image in images {
-                let bytes = image.bytes;
-                emit_image(image, sink);
-                self.cut.sub_bytes(bytes);
-            }
+        if self.images.is_empty() {
+            self.images = self.cut.images.pop().unwrap_or_default().into();
+        }
+        if !self.images.is_empty() {
+            self.emit_images(sink)?;
             return Ok(WalkProgress::More);
         }
         let emptied = self.cut.tables.lock().pop();
@@ -108,6 +122,10 @@ impl<'k> Walker<'k> {
             }
             return Ok(WalkProgress::More);
         }
+        if self.sweep.is_some() {
+            self.sweep_records(sink)?;
+            return Ok(WalkProgress::More);
+        }
         if (self.next_shard as usize) < self.keyspace.shard_count() {
             self.walk_shard(sink);
             return Ok(WalkProgress::More);
@@ -117,9 +135,85 @@ impl<'k> Walker<'k> {
         Ok(WalkProgress::Done)
     }
 
+    /// Writes saved old values to the sink. No lock is held.
+    fn emit_images(&mut self, sink: &mut impl SnapshotSink) -> Result<(), SnapshotError> {
+        let mut reads: Vec<Arc<dyn ColdRead>> = Vec::new();
+        let (mut count, mut cold_bytes) = (0, 0);
+        for image in &self.images {
+            count += 1;
+            if let Value::Cold(cold) = &image.value
+                && sink.wants(&image.key)
+            {
+                reads.extend(cold.as_ref().start_read());
+                cold_bytes += cold.as_ref().loaded_size();
+                if cold_bytes >= READ_AHEAD_BYTES {
+                    break;
+                }
+            }
+        }
+        reads.iter().try_for_each(|read| read.wait())?;
+        for image in self.images.drain(..count) {
+            let meta = KeyMeta {
+                db: image.db,
+                key: &image.key,
+                expire_at_ms: image.expire_at_ms,
+                access: image.access,
+            };
+            match image.value.as_ref() {
+                ValueRef::Cold(cold) if sink.wants(&image.key) => sink.value(&meta, cold.load()?.as_ref()),
+                ValueRef::Cold(_) => {}
+                value => sink.value(&meta, value),
+            }
+            let bytes = image.bytes;
+            drop(image);
+            self.cut.sub_bytes(bytes);
+        }
+        Ok(())
+    }
+
+    /// Writes the keys whose values are the next records on disk.
+    fn sweep_records(&mut self, sink: &mut impl SnapshotSink) -> Result<(), SnapshotError> {
+        let end = sink.written() + SLICE_BYTES;
+        for _ in 0..SLICE_ENTRIES {
+            let Some(record) = self.sweep.as_mut().and_then(|sweep| sweep.next_record()) else {
+                self.sweep = None;
+                break;
+            };
+            let hash = self.keyspace.hash(record.key());
+            let number = self.keyspace.shard_of(hash.slot);
+            let mut locked = self.keyspace.lock_for_step(number);
+            let shard = locked.shard(number);
+            let (epoch, is_running) = (shard.epoch, shard.is_scanned_by(&self.cut));
+            let Some((db, pos)) = shard.find_record(hash.hash, record) else {
+                continue;
+            };
+            let entry = db.table.get_mut(pos);
+            if let Some(form) = entry.cold().map(|cold| cold.form())
+                && is_running
+                && entry.epoch() != epoch
+            {
+                entry.set_epoch(epoch);
+                let meta = KeyMeta {
+                    db: db.cut_db,
+                    key: record.key(),
+                    expire_at_ms: entry.expire_at_ms(),
+                    access: entry.access(),
+                };
+                drop(locked);
+                if sink.wants(meta.key) {
+                    sink.value(&meta, record.decode(form)?.as_ref());
+                }
+            }
+            if sink.written() >= end {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Scans the next batch of keys in the first unfinished shard.
     fn walk_shard(&mut self, sink: &mut impl SnapshotSink) {
-        let mut locked = self.keyspace.lock_one(self.next_shard);
+        let mut locked = self.keyspace.lock_for_step(self.next_shard);
         let shard = locked.shard(self.next_shard);
         let end = sink.written() + SLICE_BYTES;
         let mut visited = 0;
@@ -132,7 +226,8 @@ impl<'k> Walker<'k> {
                 let (epoch, cut_db) = (shard.epoch, shard.dbs[db].cut_db);
                 let next = shard.dbs[db].table.walk(cursor, |entry| {
                     if entry.epoch() != epoch {
-                        visited += 1;
+                        // A packed value is copied, but the sink does not see it yet.
+                        visited += 1 + entry.cold().map_or(0, |cold| cold.data().len() >> 10);
                         take(&self.cut, entry, epoch, db as u32, cut_db, sink);
                     }
                 });
@@ -152,7 +247,9 @@ impl<'k> Walker<'k> {
         let mut cursor = 0;
         loop {
             cursor = table.walk(cursor, |entry| {
-                if entry.epoch() != epoch {
+                if entry.epoch() != epoch && entry.is_cold() {
+                    defer(&self.cut, entry, epoch, db, db);
+                } else if entry.epoch() != epoch {
                     entry.set_epoch(epoch);
                     sink.value(&meta_of(entry, db), entry.value());
                 }
@@ -214,7 +311,7 @@ impl<'k> Walker<'k> {
             };
             let hash = self.keyspace.hash(&key);
             let number = self.keyspace.shard_of(hash.slot);
-            let mut locked = self.keyspace.lock_one(number);
+            let mut locked = self.keyspace.lock_for_step(number);
             let table = &mut locked.shard(number).dbs[db as usize].table;
             if let Some(pos) = table.find(hash.hash, &key)
                 && let Some(big) = table.get_mut(pos).value_mut().into_undoable_open()
@@ -244,7 +341,7 @@ impl Drop for Walker<'_> {
     }
 }
 
-/// Writes `entry` to the sink, or queues it for later if it is large. The snapshot must not contain the entry yet.
+/// Writes `entry` to the sink, or queues it for later if it is large or cold. The snapshot must not contain the entry yet.
 fn take(
     cut: &Arc<SnapshotCut>,
     entry: &mut Entry,
@@ -258,6 +355,8 @@ fn take(
         ValueRef::List(list) => list.node_count() > 1,
         ValueRef::Stream(stream) => stream.node_count() > 1,
         ValueRef::Extension(value) => value.elements() > 1,
+        ValueRef::Cold(_) if !sink.wants(entry.key()) => return entry.set_epoch(epoch),
+        ValueRef::Cold(_) => true,
         ValueRef::Int(_)
         | ValueRef::Str { .. }
         | ValueRef::Set(_)
@@ -269,17 +368,6 @@ fn take(
     }
     entry.set_epoch(epoch);
     sink.value(&meta_of(entry, cut_db), entry.value());
-}
-
-/// Writes a saved old value to the sink. No lock is held.
-fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
-    let meta = KeyMeta {
-        db: image.db,
-        key: &image.key,
-        expire_at_ms: image.expire_at_ms,
-        access: image.access,
-    };
-    sink.value(&meta, image.value.as_ref());
 }
 
 impl Shard {
@@ -314,8 +402,12 @@ impl Shard {
     }
 
     fn end_snapshot_of(&mut self, cut: &Arc<SnapshotCut>) {
-        if self.snapshot.as_ref().is_some_and(|own| Arc::ptr_eq(own, cut)) {
+        if self.is_scanned_by(cut) {
             self.end_snapshot();
         }
+    }
+
+    fn is_scanned_by(&self, cut: &Arc<SnapshotCut>) -> bool {
+        self.snapshot.as_ref().is_some_and(|own| Arc::ptr_eq(own, cut))
     }
 }

@@ -54,6 +54,20 @@ impl List {
         Self(Tagged2::from_b(Box::new(list)))
     }
 
+    /// Creates a list with the encoding `listpack`, whatever its size.
+    pub fn from_listpack(pack: Listpack) -> Self {
+        Self(Tagged2::from_a(pack))
+    }
+
+    /// Returns the list with the encoding `quicklist`, whatever its size. The list must not be empty.
+    #[must_use]
+    pub fn into_quicklist(self) -> Self {
+        let node = self.as_listpack().map(|pack| ListNode::packed(pack.clone()));
+        node.map_or(self, |node| {
+            Self(Tagged2::from_b(Box::new(Quicklist::from_nodes([node]))))
+        })
+    }
+
     /// Returns the number of elements.
     pub fn len(&self) -> usize {
         match self.0.as_ref() {

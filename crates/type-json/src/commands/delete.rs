@@ -58,24 +58,14 @@ fn delete(ctx: &mut Ctx<'_, '_>, target: &JsonTarget<'_>) -> CmdResult {
     if target.path.is_root() {
         return delete_key(ctx, target.key);
     }
-    let mut selects_root = false;
-    let outcome = change_document(ctx, target.key, "json.del", |reply, document| {
+    change_document(ctx, target.key, "json.del", |reply, document| {
         let matches = document.map(|document| target.path.locate_outermost(document, &mut reply.limits.work));
         let matches = matches.transpose()?.unwrap_or_default();
-        // A filter can select the root itself.
-        selects_root = matches.iter().any(|(address, _)| address.is_empty());
-        if selects_root {
-            return Ok(ChangePlan::default());
-        }
         reply.length(matches.len())?;
         Ok(ChangePlan::removing(
             matches.into_iter().map(|(address, _)| address).collect(),
         ))
-    })?;
-    if selects_root {
-        return delete_key(ctx, target.key);
-    }
-    Ok(outcome)
+    })
 }
 
 fn delete_key(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> CmdResult {

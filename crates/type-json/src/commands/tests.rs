@@ -305,3 +305,30 @@ fn a_value_that_is_stored_in_several_nodes_takes_memory_in_each() {
         assert_eq!(addresses.len(), 3, "{command}");
     }
 }
+
+#[test]
+fn a_filter_does_not_destroy_the_object_to_which_it_is_applied() {
+    let text = r#"{"active":false,"o":{"on":false,"n":1},"n":2}"#;
+    let fixture = JsonFixture::with_document(text);
+    for line in [
+        "json.del k $[?(@.active==false)]",
+        "json.del k $[?(@.active==false)].o",
+        "json.del k $.o[?(@.on==false)]",
+        "json.clear k $[?(@.active==false)]",
+        "json.set k $[?(@.active==false)] null XX",
+        "json.set k $[?(@.active==false)][?(@.active==false)] null XX",
+    ] {
+        fixture.run(line).unwrap();
+        assert_eq!(fixture.document().root().to_string(), text, "{line}");
+    }
+    fixture
+        .run("json.set k $[?(@.active==false)].active true")
+        .unwrap();
+    fixture.run("json.del k $[?(@.on==false)]").unwrap();
+    fixture.run("json.del k $.n[?(@>1)]").unwrap();
+    assert_eq!(to_model(&fixture.document()), json!({"active": true}));
+
+    let scalar = JsonFixture::with_document("2");
+    scalar.run("json.del k $[?(@>1)]").unwrap();
+    assert_eq!(to_model(&scalar.document()), json!(2));
+}

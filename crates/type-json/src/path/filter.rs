@@ -19,10 +19,10 @@ const MAX_OPERAND_VALUES: usize = 1 << 16;
 type OperandValues<'a> = SmallVec<[JsonNode<'a>; 1]>;
 
 impl<'a> PathWalk<'a, '_> {
-    /// Returns `true` if `filter` is about `node` itself instead of its children, and `node` passes it. That is the
-    /// case for a scalar if the filter uses `@` alone, and for an object if it has a member that the filter names and
-    /// that none of its children has. Without this rule, `@.a != 1` would select every node that lacks `a`.
-    pub(super) fn passes_itself(
+    /// Returns `true` if `filter` is about `node` itself instead of its children. That is the case for a scalar if the
+    /// filter uses `@` alone, and for an object if it has a member that the filter names and that none of its children
+    /// has. Without this rule, `@.a != 1` would select every node that lacks `a`.
+    pub(super) fn is_about(
         &mut self,
         filter: &PathFilter,
         node: JsonNode<'a>,
@@ -43,7 +43,7 @@ impl<'a> PathWalk<'a, '_> {
                 }
             };
             if is_about_node {
-                return self.passes(&filter.test, node);
+                return Ok(true);
             }
         }
         Ok(false)

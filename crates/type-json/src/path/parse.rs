@@ -2,7 +2,7 @@
 //!
 //! - A legacy path has no `$`, and may omit its first dot. `.` is the root.
 //! - An unquoted name may start with a digit and may contain some punctuation: `$.2024-01`.
-//! - A dot may precede a bracket: `$.[0]`.
+//! - A dot may precede a bracket: `$.[0]`. `$*` means `$.*`.
 //! - `text =~ pattern` means `search(text, pattern)`, but an invalid literal pattern is an error.
 //! - A filter may calculate with `+`, `-`, `*`, `/` and `%`.
 //! - A *classic* filter starts with a parenthesis, `?(...)`. It may compare a path that selects several nodes.
@@ -10,11 +10,11 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::budget::WorkBudget;
-use super::pattern;
 use super::syntax::{
     ArithmeticOperator, FilterSubject, NestedPath, PathComparison, PathFilter, PathOperand, PathSegment,
     PathSelector, PathSlice, PathTest, PatternMode,
 };
+use super::{hint, pattern};
 use crate::text::TextScanner;
 use crate::value::{JsonString, JsonValue};
 
@@ -50,17 +50,23 @@ const OPERATORS_IN_NAMES: [char; 4] = ['+', '-', '/', '%'];
 
 /// The text is not a valid path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("JSON Path error: {problem} at position {offset}")]
+#[error("JSON Path error: {problem} at position {offset}{}", .hint.map(|hint| format!("; {hint}")).unwrap_or_default())]
 pub struct PathSyntaxError {
     problem: &'static str,
     offset: usize,
+    /// What to write instead.
+    hint: Option<&'static str>,
 }
 
 type PathResult<T> = Result<T, &'static str>;
 
 /// Returns the segments, and `true` if the path has the legacy syntax.
 pub(super) fn parse(bytes: &[u8]) -> Result<(Vec<PathSegment>, bool), PathSyntaxError> {
-    let error = |problem, offset| PathSyntaxError { problem, offset };
+    let error = |problem, offset| PathSyntaxError {
+        problem,
+        offset,
+        hint: hint::at(bytes, offset),
+    };
     if bytes.len() > MAX_PATH_BYTES {
         return Err(error("the path is too long", MAX_PATH_BYTES));
     }
@@ -115,8 +121,11 @@ impl<'a> PathParser<'a> {
         let mut segments = Vec::new();
         if !is_legacy || self.input.text == "." {
             self.input.offset = 1;
+            if self.input.text.starts_with("$*") {
+                segments.push(self.segment(false, false)?);
+            }
         } else if self.input.peek() != Some(b'.') {
-            segments.push(self.segment(false)?);
+            segments.push(self.segment(false, false)?);
         }
         self.segments(&mut segments)?;
         self.input
@@ -125,6 +134,7 @@ impl<'a> PathParser<'a> {
     }
 
     fn segments(&mut self, segments: &mut Vec<PathSegment>) -> PathResult<()> {
+        let mut follows_descendant = false;
         loop {
             let end = self.input.offset;
             let is_descendant = self.accept("..");
@@ -132,12 +142,13 @@ impl<'a> PathParser<'a> {
                 self.input.offset = end;
                 return Ok(());
             }
-            segments.push(self.segment(is_descendant)?);
+            segments.push(self.segment(is_descendant, follows_descendant)?);
+            follows_descendant |= is_descendant;
         }
     }
 
     /// Reads a segment. The caller has already consumed any leading `.` or `..`.
-    fn segment(&mut self, is_descendant: bool) -> PathResult<PathSegment> {
+    fn segment(&mut self, is_descendant: bool, follows_descendant: bool) -> PathResult<PathSegment> {
         let selectors = if self.input.accept("[") {
             self.selectors()?
         } else if self.input.accept("*") {
@@ -150,6 +161,7 @@ impl<'a> PathParser<'a> {
         };
         Ok(PathSegment {
             is_descendant,
+            follows_descendant,
             selectors,
         })
     }
@@ -387,7 +399,7 @@ impl<'a> PathParser<'a> {
             "value" => PathTerm::Operand(PathOperand::Value(self.nested_path()?)),
             "match" => self.pattern_arguments(PatternMode::Match)?,
             "search" => self.pattern_arguments(PatternMode::Search)?,
-            _ => return Err("unknown function"),
+            _ => return Err("expected `length`, `count`, `value`, `match` or `search` as the function"),
         };
         self.expect(")", "expected `)`")?;
         Ok(term)

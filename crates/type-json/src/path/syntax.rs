@@ -8,6 +8,8 @@ use crate::value::JsonValue;
 pub(super) struct PathSegment {
     /// True for `..`, which applies the selectors to a node and to all its descendants.
     pub(super) is_descendant: bool,
+    /// True if an earlier segment has `..`. This segment may then be applied both to a node and to its child.
+    pub(super) follows_descendant: bool,
     pub(super) selectors: SmallVec<[PathSelector; 1]>,
 }
 

@@ -31,6 +31,7 @@ fn the_extensions_of_redis_are_accepted() {
         ("$ref", "3", true),
         ("$.$ref", "3", false),
         ("$.a-b.[0]", "1", false),
+        ("$*[?(@.s=='abc')].r", "\"^a\"", false),
         ("$..[?(@ =~ '(?i)FO')]", "\"Foo\"", false),
         ("$.p[?@.s=~@.r].s", "\"abc\"", false),
         ("$.p[?match(@.s, 'a)(bc')]", "", false),
@@ -76,6 +77,20 @@ fn a_classic_filter_tests_an_object_that_alone_has_the_member() {
         $.users[?(@.age==3)].age -> 3 3
         $.users[?(@.age!=3)] ->
         $.users[?(!@.age)] ->"#,
+    );
+}
+
+#[test]
+fn a_classic_filter_does_not_select_a_child_again_as_its_own_node() {
+    check(
+        r#"{"a":{"a":2,"o":{"w":3}},"l":[[4],{"w":5}],"n":6}"#,
+        "$..*[?(@>1)] -> 2 6 3 4 5
+        $..*[?(@.w>1)].w -> 3 5
+        $..a[?(@>1)] -> 2
+        $..[0][?(@>1)] -> 4
+        $..*.*[?(@>3)] -> 4 5
+        $..w[?(@>3)] -> 5
+        $[?count(@..*[?(@>3)])==2][1].w -> 5",
     );
 }
 
@@ -135,6 +150,32 @@ fn an_expression_that_is_not_understood_is_an_error() {
     ] {
         let error = select(&format!("$[?({test})]"), "[]");
         assert!(error.starts_with("JSON Path error"), "{test}: {error}");
+    }
+}
+
+#[test]
+fn an_error_says_what_to_write() {
+    for (path, hint) in [
+        ("$[?(@.a > 1 and @.b)]", "`&&`"),
+        ("$[?(@.a OR @.b)]", "`||`"),
+        ("$[?(not @.a)]", "`!`"),
+        ("$[?(@.a in [1])]", "@.a == 1 || @.a == 2"),
+        ("$[?(@.a == null nin [1])]", "@.a == 1 || @.a == 2"),
+        ("$[?(@.a size 1)]", "length(@.a)"),
+        ("$[?(@.a.length() > 1)]", "length(@.a)"),
+        ("$[?(@.a = 1)]", "`==`"),
+        ("$[?(@.a !== 1)]", "`!=`"),
+        ("$[?(@.a =~ /x/)]", "regular expression in quotes"),
+        ("$[?(@.a == order)]", "a string or a name in quotes"),
+        ("$[?(@.a == False)]", "lowercase"),
+        ("$[name]", "a string or a name in quotes"),
+        ("$.first name", "a string or a name in quotes"),
+        ("$[(@.length-1)]", "`[-1]`"),
+        ("$[@.a > 1]", "[?(@.a > 1)]"),
+        ("$[?(min(@.a) > 1)]", "`count`"),
+    ] {
+        let error = select(path, "[]");
+        assert!(error.contains(hint), "{path}: {error}");
     }
 }
 

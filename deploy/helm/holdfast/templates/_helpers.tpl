@@ -3,6 +3,14 @@
 {{ contains "holdfast" .Release.Name | ternary .Release.Name (printf "%s-holdfast" .Release.Name) | trunc 52 | trimSuffix "-" }}
 {{- end }}
 
+{{- define "holdfast.witness" -}}
+{{ include "holdfast.name" . | trunc 44 | trimSuffix "-" }}-witness
+{{- end }}
+
+{{- define "holdfast.hasWitness" -}}
+{{ if and (eq .Values.mode "failover") .Values.failover.witness }}true{{ end }}
+{{- end }}
+
 {{- define "holdfast.secret" -}}
 {{ .Values.auth.existingSecret | default (include "holdfast.name" .) }}
 {{- end }}
@@ -20,8 +28,19 @@ labels:
   app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{- define "holdfast.primaries" -}}
+{{ eq .Values.mode "cluster" | ternary .Values.cluster.primaries 1 }}
+{{- end }}
+
+{{- define "holdfast.replicasPerPrimary" -}}
+{{- if eq .Values.mode "cluster" }}{{ .Values.cluster.replicasPerPrimary }}
+{{- else if eq .Values.mode "failover" }}{{ .Values.failover.witness | ternary 1 2 }}
+{{- else }}0{{ end }}
+{{- end }}
+
+{{/* The number of pods with data at the installation. */}}
 {{- define "holdfast.initialNodes" -}}
-{{ mul .Values.cluster.primaries (add1 .Values.cluster.replicasPerPrimary) }}
+{{ mul (include "holdfast.primaries" .) (add1 (include "holdfast.replicasPerPrimary" .)) }}
 {{- end }}
 
 {{/* Takes the memory limit. The other 40 % are for snapshots, buffers, scripts and queries. */}}
@@ -39,6 +58,12 @@ appendonly yes
 {{- with dig "limits" "memory" "" (.Values.resources | default dict) }}
 maxmemory {{ include "holdfast.maxmemory" . }}
 {{- end }}
+{{- if .Values.coldValues.compression }}
+value-compression yes
+{{- end }}
+{{- if .Values.coldValues.disk }}
+tier-dir /data/tier
+{{- end }}
 admin-port 9121
 admin-bind * -::*
 {{- $pods := printf "*.%s-pods" (include "holdfast.name" .) }}
@@ -55,18 +80,25 @@ tls-replication yes
 tls-cluster yes
 admin-tls yes
 {{- end }}
-{{- if eq .Values.mode "cluster" }}
+{{- if ne .Values.mode "standalone" }}
 {{- $name := include "holdfast.name" . }}
 {{- $seeds := list }}
 {{- range until (include "holdfast.initialNodes" . | int) }}
 {{- $seeds = append $seeds (printf "%s-%d.%s-pods:6379" $name . $name) }}
 {{- end }}
+{{- if include "holdfast.hasWitness" . }}
+{{- $seeds = append $seeds (printf "%s-0.%s-pods:6379" (include "holdfast.witness" .) $name) }}
+{{- end }}
 cluster-enabled yes
 cluster-port 16379
 cluster-seeds {{ join "," $seeds }}
-cluster-initial-primaries {{ .Values.cluster.primaries }}
-cluster-replicas-per-primary {{ .Values.cluster.replicasPerPrimary }}
+cluster-initial-primaries {{ include "holdfast.primaries" . }}
+cluster-replicas-per-primary {{ include "holdfast.replicasPerPrimary" . }}
 shutdown-on-sigterm failover
+standalone-{{ if .Values.tls.existingSecret }}tls-{{ end }}port 6380
+{{- end }}
+{{- if eq .Values.mode "cluster" }}
+standalone-cross-slot no
 {{- end }}
 {{ .Values.config }}
 {{- end }}

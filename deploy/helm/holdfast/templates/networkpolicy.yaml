@@ -15,7 +15,11 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "holdfast.selector" . | nindent 14 }}
-    {{- range $port, $peers := dict "redis" .Values.networkPolicy.clients "admin" .Values.networkPolicy.monitoring }}
+    {{- $rules := dict "redis" .Values.networkPolicy.clients "admin" .Values.networkPolicy.monitoring }}
+    {{- if ne .Values.mode "standalone" }}
+    {{- $_ := set $rules "standalone" .Values.networkPolicy.clients }}
+    {{- end }}
+    {{- range $port, $peers := $rules }}
     {{- /* A rule with an empty `from` would admit everything. */}}
     {{- if $peers }}
     - ports: [{ port: {{ $port }} }]

@@ -1,4 +1,4 @@
-{{- if eq .Values.mode "cluster" }}
+{{- if ne .Values.mode "standalone" }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -6,8 +6,12 @@ metadata:
 spec:
   selector:
     {{- include "holdfast.selector" . | nindent 4 }}
+    app.kubernetes.io/component: data
   ports:
-    - { name: redis, port: 6379, targetPort: redis }
+    - { name: redis, port: 6379, targetPort: {{ eq .Values.mode "failover" | ternary "standalone" "redis" }} }
+    {{- if eq .Values.mode "cluster" }}
+    - { name: standalone, port: 6380, targetPort: standalone }
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -23,6 +27,7 @@ spec:
   ports:
     - { name: redis, port: 6379, targetPort: redis }
     - { name: admin, port: 9121, targetPort: admin }
-    {{- if eq .Values.mode "cluster" }}
+    {{- if ne .Values.mode "standalone" }}
+    - { name: standalone, port: 6380, targetPort: standalone }
     - { name: bus, port: 16379, targetPort: bus }
     {{- end }}

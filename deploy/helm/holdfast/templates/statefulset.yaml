@@ -1,13 +1,21 @@
-{{- $cluster := eq .Values.mode "cluster" }}
+{{- $cluster := ne .Values.mode "standalone" }}
+{{- range $component := include "holdfast.hasWitness" . | empty | ternary (list "data") (list "data" "witness") }}
+{{- $witness := eq $component "witness" }}
+{{- with $ }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "holdfast.name" . }}
+  name: {{ include ($witness | ternary "holdfast.witness" "holdfast.name") . }}
   {{- include "holdfast.metadata" . | nindent 2 }}
 spec:
   serviceName: {{ include "holdfast.name" . }}-pods
-  {{- if $cluster }}
-  replicas: {{ add (include "holdfast.initialNodes" .) .Values.cluster.extraNodes }}
+  {{- if $witness }}
+  replicas: 1
+  # An upgrade would otherwise restart the witness together with a pod that has data, which leaves no majority.
+  updateStrategy: { type: OnDelete }
+  {{- else if $cluster }}
+  replicas: {{ add (include "holdfast.initialNodes" .) (eq .Values.mode "cluster" | ternary .Values.cluster.extraNodes 0) }}
   # A restarted replica must stay in sync for this long before the next pod is stopped.
   minReadySeconds: 10
   {{- else }}
@@ -18,10 +26,12 @@ spec:
   selector:
     matchLabels:
       {{- include "holdfast.selector" . | nindent 6 }}
+      app.kubernetes.io/component: {{ $component }}
   template:
     metadata:
       labels:
         {{- include "holdfast.selector" . | nindent 8 }}
+        app.kubernetes.io/component: {{ $component }}
       annotations:
         checksum/config: {{ include "holdfast.config" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
@@ -60,7 +70,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [holdfast, /etc/holdfast/config/holdfast.conf]
           {{- if $cluster }}
-          args: [--cluster-host-id, $(NODE_NAME)]
+          args: [--cluster-host-id, $(NODE_NAME){{ if $witness }}, --cluster-voting, witness{{ end }}]
           {{- end }}
           env:
             - { name: HOLDFAST_PASSWORD_FILE, value: /etc/holdfast/secret/password }
@@ -72,6 +82,7 @@ spec:
             - { name: redis, containerPort: 6379 }
             - { name: admin, containerPort: 9121 }
             {{- if $cluster }}
+            - { name: standalone, containerPort: 6380 }
             - { name: bus, containerPort: 16379 }
             {{- end }}
           # This probe passes while the data is loading and while the disk is full. It tolerates five minutes of silence.
@@ -81,6 +92,7 @@ spec:
             periodSeconds: 15
             timeoutSeconds: 5
             failureThreshold: 20
+          # Unlike /readyz/standalone, this probe also makes a rolling update wait until a replica is in sync.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -88,7 +100,7 @@ spec:
               scheme: {{ empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
             periodSeconds: 3
             timeoutSeconds: 3
-          resources: {{ toJson .Values.resources }}
+          resources: {{ toJson ($witness | ternary .Values.failover.witnessResources .Values.resources) }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -122,4 +134,6 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size }}
+            storage: {{ $witness | ternary .Values.failover.witnessStorageSize .Values.persistence.size }}
+{{- end }}
+{{- end }}

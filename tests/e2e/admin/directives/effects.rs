@@ -110,6 +110,27 @@ fn a_cancelled_save_leaves_no_file_and_no_error() -> Result<()> {
 }
 
 #[test]
+fn flushall_cancels_a_background_save() -> Result<()> {
+    // The save would take 1,000 seconds.
+    let options = Options::new()
+        .directive("save", "")
+        .directive("rdb-key-save-delay", "100000");
+    let (server, mut client) = start(&options)?;
+    text(&mut client, "DEBUG POPULATE 10000")?;
+    text(&mut client, "BGSAVE")?;
+    wait_until("the save has its keys", || {
+        Ok(persistence(&mut client, "current_save_keys_total")? == "10000")
+    })?;
+    assert_eq!(text(&mut client, "FLUSHALL")?, "+OK");
+    wait_until("the save ends", || {
+        Ok(persistence(&mut client, "rdb_bgsave_in_progress")? == "0")
+    })?;
+    assert_eq!(persistence(&mut client, "rdb_last_bgsave_status")?, "ok");
+    assert!(!server.dir().join("dump.rdb").exists());
+    Ok(())
+}
+
+#[test]
 fn a_safe_shutdown_fails_without_a_replica() -> Result<()> {
     let node = Node::start(&[])?;
     node.text(&["CLUSTER", "ADDSLOTS", "1"])?;

@@ -36,7 +36,8 @@ fn a_session_has_the_permissions_of_its_user() -> Result<()> {
     let session = admin.get("/api/session", &[API_HEADER, &cookie])?.json()?;
     assert_eq!(
         session,
-        json!({"user": "ann", "can_log_out": true, "commands": ["config|get", "get"]})
+        json!({"user": "ann", "can_log_out": true, "commands": ["config|get", "get"],
+            "has_standalone_port": false, "databases": 16})
     );
     let commands = json!([
         ["GET", "own:1"],

@@ -51,15 +51,15 @@ fn parse(page: &str) -> Result<BTreeMap<String, f64>> {
     Ok(samples)
 }
 
-fn scrape(admin: &AdminFixture) -> Result<BTreeMap<String, f64>> {
+pub fn scrape(admin: &AdminFixture) -> Result<BTreeMap<String, f64>> {
     parse(&admin.get("/metrics", &[])?.body)
 }
 
 /// Starts a cluster node without slots. Also returns its bus port.
-fn start_node() -> Result<(AdminFixture, u16)> {
+fn start_node(options: Options) -> Result<(AdminFixture, u16)> {
     let (port, bus_port) = free_cluster_ports()?;
     let node = AdminFixture::start(
-        Options::new()
+        options
             .port(port)
             .directive("repl-diskless-sync-delay", "0")
             .directive("cluster-enabled", "yes")
@@ -88,7 +88,7 @@ fn start_each_role() -> Result<[AdminFixture; 3]> {
     ))?;
     wait_until_ready(&replica)?;
     primary.run("WAIT 1 0")?;
-    let (node, _) = start_node()?;
+    let (node, _) = start_node(Options::new().directive("standalone-port", &free_port()?.to_string()))?;
     node.run("CLUSTER ADDSLOTSRANGE 0 16383")?;
     wait_until_ready(&node)?;
     assert_contains(&node.replies(&[], json!([["MGET", "a", "b"]]))?, "CROSSSLOT");
@@ -256,7 +256,7 @@ fn snapshot_progress_is_reported() -> Result<()> {
 
 /// Starts a cluster of one primary and its replica. `max_lag_ms` is the primary's `replica-lag-max`.
 pub fn start_node_group(max_lag_ms: u32) -> Result<(AdminFixture, AdminFixture)> {
-    let ((primary, _), (replica, bus_port)) = (start_node()?, start_node()?);
+    let ((primary, _), (replica, bus_port)) = (start_node(Options::new())?, start_node(Options::new())?);
     primary.run(&format!("CONFIG SET replica-lag-max {max_lag_ms}"))?;
     primary.run("CLUSTER ADDSLOTSRANGE 0 16383")?;
     primary.run(&format!(

@@ -1,6 +1,8 @@
 //! Tests backing up a cluster during migrations and failovers. Also tests restoring a backup into a different topology.
 
 use anyhow::Result;
+use holdfast_tests::ask;
+use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::server::Server;
 use holdfast_tests::wait::wait_until;
@@ -178,4 +180,69 @@ fn restore_is_incomplete_until_the_replicas_have_the_keys() -> Result<()> {
     restore(&path, primary, &[])?;
     assert_eq!(reply(replica, "DBSIZE")?, ":100");
     Ok(())
+}
+
+/// Restores 16 databases through the standalone port of a replica, and backs them up through it again.
+fn restore_through_a_standalone_port(primaries: usize) -> Result<()> {
+    let ((_first, path), (_second, second_path)) = (directory()?, directory()?);
+    let source = start(&[("backup-destination", &path)])?;
+    for db in 0..16 {
+        run(
+            &source,
+            &[&format!("SELECT {db}"), &format!("DEBUG POPULATE 50 db{db}")],
+        )?;
+    }
+    // These three keys are in different thirds of the slots.
+    for key in ["a", "b", "c"] {
+        run(&source, &[&format!("SETRANGE {key} 2000000 x")])?;
+    }
+    back_up(&source)?;
+    let setup = Setup::standalone(primaries, 1)
+        .directive("backup-destination", &second_path)
+        .directive("cluster-failover-time", "5000");
+    let cluster = Cluster::start(setup)?;
+    let owners = cluster.primaries();
+    let replicas: Vec<_> = (0..cluster.count())
+        .filter(|node| !owners.contains(node))
+        .collect();
+    let (entry, port) = (
+        cluster.server(replicas[0])?,
+        cluster.standalone_address(replicas[0]).port().to_string(),
+    );
+    let mut client = cluster.connect_standalone(replicas[0])?;
+
+    // A restore that fails on one primary leaves the marker, and can be repeated.
+    let last = cluster.server(owners[primaries - 1])?;
+    run(last, &["CONFIG SET proto-max-bulk-len 1mb"])?;
+    let error = restore_error(&path, entry, &["--port", &port])?;
+    assert_has(&error, &format!("too large for {}", last.address()));
+    assert_has(&ask::text(&mut client, "GET db0:1")?, INCOMPLETE);
+    run(last, &["CONFIG SET proto-max-bulk-len 512mb"])?;
+
+    restore(&path, entry, &["--port", &port])?;
+    let mut keys_on_replicas = 0;
+    for replica in &replicas {
+        let mut client = cluster.connect(*replica)?;
+        for db in 0..16 {
+            client.command(&format!("SELECT {db}"))?;
+            keys_on_replicas += ask::text(&mut client, "DBSIZE")?[1..].parse::<usize>()?;
+        }
+    }
+    assert_eq!(keys_on_replicas, 16 * 50 + 3);
+
+    client.text(&["BACKUP", "START", "WAIT"])?;
+    let target = start(&[])?;
+    restore(&second_path, &target, &[])?;
+    assert_eq!(digest(&target)?, digest(&source)?);
+    Ok(())
+}
+
+#[test]
+fn one_shard_is_restored_through_a_standalone_port() -> Result<()> {
+    restore_through_a_standalone_port(1)
+}
+
+#[test]
+fn several_shards_are_restored_through_a_standalone_port() -> Result<()> {
+    restore_through_a_standalone_port(3)
 }

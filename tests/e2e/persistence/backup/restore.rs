@@ -1,6 +1,7 @@
 //! Tests restoring a backup into a standalone server.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use anyhow::Result;
@@ -9,6 +10,31 @@ use holdfast_tests::wait::wait_until;
 use holdfast_tests::{ask, datasets};
 
 use super::support::*;
+
+#[test]
+fn a_backup_is_compressed_before_it_is_encrypted() -> Result<()> {
+    let ((dir, path), (_keys_dir, keys)) = (directory()?, directory()?);
+    let keys = format!("{keys}/keys");
+    fs::write(&keys, format!("one {}\n", "ab".repeat(32)))?;
+    fs::set_permissions(&keys, fs::Permissions::from_mode(0o600))?;
+    let source = start(&[
+        ("backup-destination", &path),
+        ("encryption-key-file", &keys),
+        ("rdbcompression", "zstd"),
+    ])?;
+    // LZF would leave these values of 20 bytes as they are.
+    run(&source, &["DEBUG POPULATE 5000 key 20", "DEBUG RELOAD"])?;
+    let mut files = entries(dir.path().join(back_up(&source)?))?;
+    files.push(source.dir().join("dump.rdb"));
+    for file in files {
+        let bytes = fs::read(file)?;
+        assert!(bytes.len() < 50_000 && !bytes.starts_with(b"VCS"));
+    }
+    let target = start(&[])?;
+    restore(&path, &target, &["--key-file", &keys])?;
+    assert_eq!(digest(&target)?, digest(&source)?);
+    Ok(())
+}
 
 #[test]
 fn every_kind_of_data_is_restored() -> Result<()> {

@@ -1,6 +1,6 @@
 //! Tests that the parts of a query in a cluster evict no keys, and stop when their client is killed (ADR 0054).
 
-use holdfast_tests::ask::number;
+use holdfast_tests::ask::{number, uncounted_bytes};
 
 use super::*;
 
@@ -38,9 +38,7 @@ fn start(count: usize, text: &str, slow_nodes: &[usize]) -> Result<Cluster> {
 fn wait_for_charges(cluster: &Cluster, what: &str, holds: impl Fn(u64) -> bool) -> Result<()> {
     (0..cluster.count()).try_for_each(|node| {
         let mut client = shop::connect(cluster, node)?;
-        wait_until(what, || {
-            Ok(holds(number(&mut client, "memory", "mem_not_counted_for_evict")?))
-        })
+        wait_until(what, || Ok(holds(uncounted_bytes(&mut client)?)))
     })
 }
 

@@ -101,6 +101,42 @@ impl Shop {
         self.compare_on(cluster, 1, "new")
     }
 
+    /// Compares the matches and scores of patterns that fit more words than `search-max-prefix-expansions`, even on each
+    /// single primary.
+    pub fn compare_patterns(&mut self, cluster: &Cluster) -> Result<()> {
+        let create = "FT.CREATE parts PREFIX 1 part: SCHEMA t TEXT g TAG";
+        assert_eq!(self.client.command(create)?, Reply::ok());
+        expect_ok(cluster, owner(cluster, 0)?, create)?;
+        // The words have different lengths and frequencies, so the choice of the nearest ones affects the scores.
+        let part = |n: usize| words(&format!("HSET part:{n} t 'item{n}x item{}x' g tag{n}", n / 10));
+        let other = |n: usize| words(&format!("HSET part:other{n} t other g other"));
+        self.write(cluster, (0..1000).map(part).chain((0..5).map(other)))?;
+        let mut client = connect(cluster, 1)?;
+        for (pattern, count) in [
+            ("item*", 1000),
+            ("*tem*", 1000),
+            ("\"w'i*x'\"", 1000),
+            ("%%%item12x%%%", 1000),
+            ("@g:{tag*}", 1000),
+            ("-item*", 5),
+            ("-%%%item12x%%%", 5),
+            ("-@g:{tag*}", 5),
+            ("'item* -item99*'", 989),
+        ] {
+            let query = words(&format!(
+                "FT.SEARCH parts {pattern} WITHSCORES NOCONTENT LIMIT 0 2000 DIALECT 2"
+            ));
+            let expected = self.client.call(&query)?;
+            assert_eq!(
+                expected.elements().context(pattern)?[0].integer(),
+                Some(count),
+                "{pattern}"
+            );
+            assert_eq!(answer(&mut client, &query)?, expected, "{pattern}");
+        }
+        Ok(())
+    }
+
     fn compare_on(&mut self, cluster: &Cluster, node: usize, index: &str) -> Result<()> {
         let mut client = connect(cluster, node)?;
         let hybrid = "FT.HYBRID INDEX SEARCH 'folding|lamp' VSIM @shape $p KNN 2 K 8 PARAMS 2 p POINT";

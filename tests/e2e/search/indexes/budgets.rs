@@ -1,6 +1,6 @@
 //! Tests that queries, cursors, paths and indexes stay within their budgets, and that only data evicts data (ADR 0054).
 
-use holdfast_tests::ask::{digest, number};
+use holdfast_tests::ask::{digest, number, uncounted_bytes};
 
 use super::*;
 
@@ -52,7 +52,7 @@ fn cursors_evict_no_keys_and_leave_memory_for_other_users() -> Result<()> {
     let refusal = (0..20).find_map(|_| run(&mut client, &open(3)).err());
     let refusal = refusal.context("the cursors have no limit")?.to_string();
     assert!(refusal.contains("The cursors of this user"), "{refusal}");
-    assert!(number(&mut client, "memory", "mem_not_counted_for_evict")? > 10_000_000);
+    assert!(uncounted_bytes(&mut client)? > 10_000_000);
     run(&mut log_in_as_new_user(&server)?, &open(2))?;
     run(
         &mut client,
@@ -62,7 +62,7 @@ fn cursors_evict_no_keys_and_leave_memory_for_other_users() -> Result<()> {
 
     run(&mut client, "FT.DROPINDEX idx")?;
     wait_until("the cursors are no longer charged", || {
-        Ok(number(&mut client, "memory", "mem_not_counted_for_evict")? < 500_000)
+        Ok(uncounted_bytes(&mut client)? < 500_000)
     })
 }
 
@@ -111,7 +111,7 @@ fn a_running_query_is_charged_and_client_kill_stops_it() -> Result<()> {
     let id = ask(&mut victim, "CLIENT ID")?;
     victim.send(&holdfast_tests::words::split(&query)?)?;
     wait_until("the query's memory is charged", || {
-        Ok(number(&mut client, "memory", "mem_not_counted_for_evict")? > 500_000)
+        Ok(uncounted_bytes(&mut client)? > 500_000)
     })?;
     run(&mut client, &format!("CLIENT KILL ID {id}"))?;
     wait_until("the query has stopped", || {

@@ -23,20 +23,73 @@ fn a_build_pauses_while_memory_is_full() -> Result<()> {
     })?;
     assert!(info(&mut client, "idx", "Index Errors")?.contains("paused"));
     assert_eq!(info(&mut client, "idx", "percent_indexed")?, "0");
-    assert_eq!(
-        ask(&mut client, "FT.SEARCH idx * LIMIT 0 0")?,
-        "0",
-        "a first build gives partial results"
+    let refusal = ask(&mut client, "FT.SEARCH idx * TIMEOUT 20")?;
+    assert!(
+        refusal.starts_with("LOADING Index idx is being built: 0% done"),
+        "{refusal}"
     );
+    let mut tolerant = server.connect()?;
+    run(&mut tolerant, "HELLO 3")?;
+    let partial = ask(&mut tolerant, "FT.SEARCH idx * TIMEOUT 20 SOMESHARDS")?;
+    assert!(
+        partial.contains("warning The index is still being built"),
+        "{partial}"
+    );
+    run(&mut client, "CONFIG SET search-on-timeout return")?;
+    assert_eq!(ask(&mut client, "FT.SEARCH idx * TIMEOUT 20")?, "0");
+    assert_eq!(number(&mut client, "search", "search_partial_replies")?, 2);
+    run(&mut client, "CONFIG RESETSTAT")?;
+    let mut waiting = server.connect()?;
+    waiting.send(&[
+        "FT.SEARCH",
+        "idx",
+        "*",
+        "LIMIT",
+        "0",
+        "0",
+        "TIMEOUT",
+        "0",
+        "ALLSHARDS",
+    ])?;
     assert!(ask(&mut client, "FT.CREATE more SCHEMA t TEXT")?.starts_with("OOM"));
     wait_until("the pause is logged", || {
         Ok(server.log().contains("index idx is paused"))
     })?;
 
     run(&mut client, "CONFIG SET maxmemory 0")?;
-    wait_for_build(&mut client, "idx")?;
-    assert_eq!(info(&mut client, "idx", "num_docs")?, MANY_KEYS.to_string());
+    assert_eq!(words(&waiting.receive()?), MANY_KEYS.to_string());
+    assert_eq!(number(&mut client, "search", "search_partial_replies")?, 0);
     assert_eq!(number(&mut client, "search", "search_builds_in_progress")?, 0);
+    Ok(())
+}
+
+#[test]
+fn after_an_alteration_only_queries_of_the_new_fields_wait() -> Result<()> {
+    let (_server, mut client) = start(Options::new())?;
+    run(&mut client, "FT.CREATE idx SCHEMA t TEXT")?;
+    fill(&mut client, 70)?;
+    run(
+        &mut client,
+        "MULTI; CONFIG SET maxmemory 1; FT.ALTER idx SCHEMA ADD g TAG n NUMERIC; EXEC; CONFIG SET search-timeout 20",
+    )?;
+    assert_eq!(ask(&mut client, "FT.SEARCH idx red LIMIT 0 0 TIMEOUT 0")?, "70");
+    for query in [
+        "FT.SEARCH idx -@g:{1}",
+        "FT.SEARCH idx red SORTBY n",
+        "FT.AGGREGATE idx * GROUPBY 0 REDUCE SUM 1 @n",
+        "FT.TAGVALS idx g",
+    ] {
+        let refusal = ask(&mut client, query)?;
+        assert!(
+            refusal.starts_with("LOADING Index idx is being built"),
+            "{query}: {refusal}"
+        );
+    }
+    run(&mut client, "CONFIG SET maxmemory 0")?;
+    assert_eq!(
+        ask(&mut client, "FT.SEARCH idx -@g:{1} LIMIT 0 0 TIMEOUT 0")?,
+        "60"
+    );
     Ok(())
 }
 
@@ -71,7 +124,7 @@ fn queries_wait_for_a_rebuild() -> Result<()> {
 fn eviction_counts_the_memory_of_indexes() -> Result<()> {
     let (_server, mut client) = start(Options::new().directive("maxmemory-policy", "allkeys-random"))?;
     fill(&mut client, MANY_KEYS)?;
-    let limit = number(&mut client, "memory", "used_memory")? + 300_000;
+    let limit = holdfast_tests::ask::counted_bytes(&mut client)? + 300_000;
     run(
         &mut client,
         &format!("CONFIG SET maxmemory {limit}; FT.CREATE idx {DEFINITION}"),

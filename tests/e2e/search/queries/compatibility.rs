@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{BOOKS, check, start};
+use super::{BOOKS, check, show, start};
 
 #[test]
 fn the_library_or_the_directive_chooses_the_replies() -> Result<()> {
@@ -61,9 +61,21 @@ fn json_paths_give_values_or_errors() -> Result<()> {
         "FT.SEARCH docs * RETURN 1 n -> [1 d [n 5]]
         FT.SEARCH docs * RETURN 1 $[ -> -JSON Path error...
         FT.AGGREGATE docs * LOAD 1 $[ -> -JSON Path error...
-        JSON.SET d $[?(@.n==5)] '{\"n\":6}'
+        JSON.SET d $[?(@.n==5)].n 6
         JSON.DEL d $[?(@.n==5)] -> 0
-        JSON.DEL d $[?(@.n==6)] -> 1
-        EXISTS d -> 0",
+        JSON.DEL d $[?(@.n==6)] -> 0
+        EXISTS d -> 1",
     )
+}
+
+#[test]
+fn the_sizing_hints_of_a_vector_field_are_reported() -> Result<()> {
+    let (_server, mut client) = start(
+        "FT.CREATE i SCHEMA v VECTOR FLAT 10 TYPE INT8 DIM 2 DISTANCE_METRIC L2 INITIAL_CAP 50 BLOCK_SIZE 8
+        CONFIG SET module-compatibility valkey
+        DEBUG RELOAD",
+    )?;
+    let info = show(&client.command("FT.INFO i")?);
+    assert!(info.contains("[name FLAT block_size 8] capacity 50]"), "{info}");
+    Ok(())
 }

@@ -1,9 +1,11 @@
 //! Tests FT.HYBRID. The text query `time` ranks the books b:3, b:1, b:10. The distances from the vector `AD` are 0 for
 //! b:2, 1 for b:10, 4 for b:3 and 9 for b:1.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use anyhow::Result;
 
-use super::{BOOKS, check, start};
+use super::{BOOKS, check, show, start};
 
 /// Runs FT.HYBRID for each case. A case consists of the arguments that follow the query vector, and a prefix of the
 /// expected reply. The prefix omits the leading `total_results`.
@@ -87,4 +89,35 @@ fn invalid_clauses_are_refused() -> Result<()> {
         FT.HYBRID books SEARCH time VSIM @v $q PARAMS 2 q ABC -> -Query vector blob size (3)...
         FT.HYBRID books SEARCH time VSIM @title $q PARAMS 2 q AB -> -`title` is not a VECTOR field of the index",
     )
+}
+
+#[test]
+fn the_adhoc_policy_finds_the_exact_neighbors() -> Result<()> {
+    // These options make the graph so poor that most searches miss their target.
+    let (_server, mut client) = start(
+        "FT.CREATE i SCHEMA v VECTOR HNSW 12 TYPE UINT8 DIM 32 DISTANCE_METRIC L2 M 4 EF_CONSTRUCTION 1 EF_RUNTIME 1",
+    )?;
+    let vector = |n: u64| -> String {
+        let hash = |part: u64| BuildHasherDefault::<DefaultHasher>::default().hash_one((n, part));
+        format!("{:016x}{:016x}", hash(0), hash(1))
+    };
+    let write = |n| {
+        ["HSET", &format!("k{n}"), "v", &vector(n)]
+            .map(str::to_owned)
+            .to_vec()
+    };
+    client.pipeline(&(0..4000).map(write).collect::<Vec<_>>())?;
+    let mut found = |query: &str| -> Result<usize> {
+        (0..40).try_fold(0, |count, n| {
+            let reply = show(&client.command(&format!("{query} PARAMS 2 v {}", vector(n)))?);
+            Ok(count + usize::from(reply.contains(&format!(" k{n}]"))))
+        })
+    };
+    let search = "FT.SEARCH i '*=>[KNN 1 @v $v HYBRID_POLICY #]' NOCONTENT";
+    let hybrid = "FT.HYBRID i SEARCH nothing VSIM @v $v KNN 2 K 1 FILTER 3 * POLICY # LOAD 1 @__key";
+    for query in [search, hybrid] {
+        assert_eq!(found(&query.replace('#', "ADHOC_BF"))?, 40, "{query}");
+        assert!(found(&query.replace('#', "BATCHES"))? < 40, "{query}");
+    }
+    Ok(())
 }

@@ -1,6 +1,8 @@
 //! Tests how text in many languages and scripts becomes words, and the text options of FT.CREATE.
 
 use anyhow::{Context, Result, ensure};
+use holdfast_tests::replication::{follow, wait_for_sync};
+use holdfast_tests::server::{Options, Role, Server};
 
 use super::{check, show, start};
 
@@ -42,7 +44,11 @@ fn unicode_punctuation_separates_words_and_case_is_folded() -> Result<()> {
         cafe\u{301} Ｄｅｂｉａｎ hy\u{ad}phen ; café / debian / hyphen ; \"cafe\"
         ok👍🇫🇷 ; ok / 👍 / 🇫🇷 ; 🇷🇫";
     check_matches("", &[], cases)?;
-    check_matches("LANGUAGE turkish", &[], "IŞIK ; ışık")
+    let cases = r#"
+        IŞIK ; ışık / "ışık" / "Işık" / ışı* ; -ışık
+        Ilık ışık ; "ılık ışık" / "ILIK IŞIK" / IŞI* / *ŞIK ; "ilik"
+        kız LINUX ; "KIZ" / "linux" / "LINUX" / KIZ IT ; "kiz""#;
+    check_matches("LANGUAGE turkish", &[], cases)
 }
 
 #[test]
@@ -68,6 +74,80 @@ fn scripts_without_spaces_are_split_in_documents_and_queries() -> Result<()> {
 }
 
 #[test]
+fn invisible_characters_are_not_words() -> Result<()> {
+    let cases = "
+        love ❤\u{fe0f} paris ; ❤\u{fe0f} / ❤ / paris ❤\u{fe0f} / love❤\u{fe0f}paris ; paris ☀\u{fe0f}
+        acme paris ; acme ™\u{fe0f} / \u{feff} acme / \u{200e}@t:acme / acme \u{3164} / acme \\\u{2060} / par* \u{301} ; \u{200e}
+        ac\u{3164}me\u{ffa0} ; acme";
+    check_matches("", &[], cases)
+}
+
+#[test]
+fn a_parameter_is_split_into_words_unless_it_is_ascii() -> Result<()> {
+    let (_server, mut client) = start("FT.CREATE i SCHEMA t TEXT")?;
+    client.call(&["HSET", "k", "t", r"l'été est chaud, wi-fi crème\-brûlée"])?;
+    let found = [
+        "l'été",
+        "chaud été",
+        "été!",
+        "crème-brûlée",
+        r"crème\-brûlée",
+        "\u{200e}",
+    ];
+    let cases = found.map(|value| ("est $q", value, "[1 k]")).into_iter().chain([
+        ("$q*", "l'été es", "[1 k]"),
+        (r"crème\-br* %crème\-brûlé% crème\-brûlée", "", "[1 k]"),
+        (r"l\'été", "", "[0]"),
+        ("$q", "l'été froid", "[0]"),
+        ("$q", "wi-fi", "[0]"),
+    ]);
+    for (query, value, expected) in cases {
+        let reply = client.call(&["FT.SEARCH", "i", query, "NOCONTENT", "PARAMS", "2", "q", value])?;
+        assert_eq!(show(&reply), expected, "{query} with {value}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_synonym_of_several_words_is_found_inside_a_query() -> Result<()> {
+    let cases = "
+        北京的电脑很好 ; 北京计算机 / 计算机很好 / 北京数据库很好 / 淼犇很好 / 北京T恤 ; 上海计算机 / 北京计算 / 北京XT恤
+        北京的数据库管理 ; 计算机管理 / 北京电脑管理 ; 计算机很好
+        数据在库里，北京 ; 北京数据库 ; 北京计算机";
+    check_matches("", &["电脑", "计算机", "数据库", "淼犇", "T恤"], cases)?;
+    let (_server, mut client) = start("FT.CREATE i SCHEMA t TEXT\nFT.SYNUPDATE i g 电脑 计算机")?;
+    let script = "
+        HSET a t 北京计算机程序 -> 1
+        HSET b t 北京电脑程序 -> 1
+        FT.SEARCH i 北京计算机程序 NOCONTENT SLOP 0 INORDER -> [2 a b]
+        FT.SEARCH i 北京计算机程序 NOCONTENT VERBATIM -> [1 a]";
+    check(&mut client, script)
+}
+
+#[test]
+fn markup_follows_the_language_of_the_document_and_the_timeout() -> Result<()> {
+    let (_server, mut client) = start("FT.CREATE i LANGUAGE_FIELD l SCHEMA t TEXT long TEXT NOINDEX")?;
+    let script = "
+        HSET a l german t Kindern -> 2
+        HSET b t 'Kindern kind' -> 1
+        FT.SEARCH i kind RETURN 1 t SORTBY t HIGHLIGHT TAGS ( ) -> [2 a [t (Kindern)] b [t Kindern (kind)]]
+        FT.AGGREGATE i kind APPLY matched_terms() AS m GROUPBY 1 @m -> [2 [m kind] [m kindern]]";
+    check(&mut client, script)?;
+    client.call(&["HSET", "a", "long", &"天气".repeat(4 << 20)])?;
+    let query = "FT.SEARCH i kind INKEYS 1 a RETURN 1 long SUMMARIZE TIMEOUT 100";
+    check(&mut client, &format!("{query} -> -Timeout limit was reached"))
+}
+
+#[test]
+fn a_stop_word_counts_if_it_touches_a_script_without_spaces() -> Result<()> {
+    let cases = r#"
+        中国A股上涨 ; A股 / "中国A股" / "中国 A 股" / A股* ; IT股
+        中国 A 股，维生素A ; A股 / "A股" / "维生素A" ; "A中国"
+        a fund 中国B股 ; 股 / a 股 ; A股 / "A股""#;
+    check_matches("", &[], cases)
+}
+
+#[test]
 fn markup_spelling_and_parameters_use_whole_words() -> Result<()> {
     let (_server, mut client) = start("FT.CREATE i LANGUAGE_FIELD l SCHEMA t TEXT")?;
     let script = "
@@ -87,20 +167,53 @@ fn markup_spelling_and_parameters_use_whole_words() -> Result<()> {
 }
 
 #[test]
-fn the_text_options_of_valkey_take_effect_and_survive_a_reload() -> Result<()> {
-    let (_server, mut client) = start(
-        "FT.CREATE i PUNCTUATION ,_— NOSTOPWORDS NOOFFSETS WITHOFFSETS MINSTEMSIZE 5 SCHEMA t TEXT NOSUFFIXTRIE
-         HSET k t 'the a.b,wi-fi x_y—z #tag l’eau cats running'",
-    )?;
+fn text_options_give_the_same_answers_on_replicas_and_after_a_restart() -> Result<()> {
+    let setup = "
+        FT.CREATE i PREFIX 1 k PUNCTUATION ,_— NOSTOPWORDS NOOFFSETS WITHOFFSETS MINSTEMSIZE 5 SCHEMA t TEXT NOSUFFIXTRIE
+        HSET k t 'the a.b,wi-fi x_y—z #tag l’eau cats running' -> 1
+        FT.CREATE world PREFIX 1 w LANGUAGE japanese LANGUAGE_FIELD l STOPWORDS 1 的 SCHEMA t TEXT
+        HSET w l german t 'Kindern Straße 北京的天气 パッケージを管理 서울에서 ภาษาไทย' -> 2";
     let queries = r#"
         FT.SEARCH i 'the a.b wi-fi x y z #tag l’eau run cats' NOCONTENT -> [1 k]
         FT.SEARCH i 'b|fi|tag|eau|cat' NOCONTENT -> [0]
         FT.SEARCH i '"cats running"' NOCONTENT -> [1 k]
         FT.SEARCH i '"running cats"' NOCONTENT -> [0]
-        FT.SEARCH i runs NOCONTENT -> [0]"#;
-    check(&mut client, queries)?;
-    check(&mut client, "DEBUG RELOAD")?;
-    check(&mut client, queries)
+        FT.SEARCH i runs NOCONTENT -> [0]
+        FT.SEARCH world 'STRASSE "北京天气" パッケージ管理 서울 ไทย' NOCONTENT -> [1 w]
+        FT.SEARCH world kind NOCONTENT LANGUAGE german -> [1 w]"#;
+    let verify = |server: &Server| {
+        let mut client = server.connect()?;
+        let info = show(&client.command("FT.INFO i")?);
+        ensure!(
+            info.contains("punctuation ,_— min_stem_size 5 stopwords_list []"),
+            "{info}"
+        );
+        check(&mut client, queries)
+    };
+    let options = Options::new().directive("repl-diskless-sync-delay", "0");
+    let primary = Server::start(Role::Subject, &options.directive("appendonly", "yes"))?;
+    let replica = || -> Result<Server> {
+        let replica = Server::subject()?;
+        follow(&replica, primary.address())?;
+        wait_for_sync(&primary, &replica)?;
+        Ok(replica)
+    };
+    // The first replica gets the definitions from the stream, and the second from a snapshot.
+    let first = replica()?;
+    check(&mut primary.connect()?, setup)?;
+    wait_for_sync(&primary, &first)?;
+    let second = replica()?;
+    check(&mut second.connect()?, "SAVE")?;
+    for server in [&primary, &first, &second] {
+        verify(server)?;
+    }
+    for (server, appendonly) in [(&primary, "yes"), (&second, "no")] {
+        let options = Options::new()
+            .files_of(server.dir())
+            .directive("appendonly", appendonly);
+        verify(&Server::start(Role::Subject, &options)?)?;
+    }
+    Ok(())
 }
 
 #[test]

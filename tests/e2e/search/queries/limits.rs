@@ -1,6 +1,7 @@
 //! Tests that the time and the memory of a query are limited.
 
 use anyhow::Result;
+use holdfast_tests::ask::number;
 
 use super::{BOOKS, check, show, start, start_with_numbers};
 
@@ -27,6 +28,7 @@ fn a_query_stops_when_its_time_is_up() -> Result<()> {
         "{partial}"
     );
     assert!(!partial.contains("5000"), "{partial}");
+    assert_eq!(number(&mut client, "search", "search_partial_replies")?, 1);
     Ok(())
 }
 

@@ -49,6 +49,9 @@ fn results_are_sorted() -> Result<()> {
         FT.SEARCH books '*=>[KNN 3 @v $q AS d]' RETURN 1 d SORTBY d DESC LIMIT 0 1 PARAMS 2 q AA -> [3 b:10 [d 4]]
         FT.SEARCH books '*=>[KNN 2 @v $q]' NOCONTENT SORTBY year DESC PARAMS 2 q AA -> [2 b:3 b:1]
         FT.SEARCH books '@v:[VECTOR_RANGE 1 $q]=>{$yield_distance_as: d}' RETURN 1 d SORTBY d PARAMS 2 q AD -> [2 b:2 [d 0] b:10 [d 1]]
+        FT.SEARCH books me NOCONTENT WITHSCORES SCORER HAMMING -> [1 b:2 0]
+        FT.AGGREGATE books me ADDSCORES SCORER HAMMING -> [1 [__score 0]]
+        FT.HYBRID books SEARCH me SCORER HAMMING YIELD_SCORE_AS s VSIM @v AD LOAD 1 @year LIMIT 0 1 -> [total_results 4 results [[s 0 year 2019]]...
         FT.SEARCH books * NOCONTENT WITHSCORES SCORER HAMMING PAYLOAD c -> [4 b:3 1 b:1 0.5 b:2 0.5 b:10 0]",
     )
 }
@@ -107,6 +110,7 @@ fn json_paths_return_the_first_match_or_all_matches() -> Result<()> {
         FT.SEARCH j ann RETURN 4 $.sizes[1] AS s ok -> [1 k [s 0.1234567890123456]]
         FT.SEARCH j ann RETURN 3 name size $.missing DIALECT 3 -> [1 k [name ["Ann"] size [1.0,0.1234567890123456]]]
         FT.SEARCH j ann RETURN 1 name HIGHLIGHT -> [1 k [name <b>Ann</b>]]
+        FT.SEARCH j ann HIGHLIGHT -> -HIGHLIGHT and SUMMARIZE need RETURN...
         FT.AGGREGATE j * LOAD 4 $.sizes[1] AS s @name APPLY @s*2 AS t -> [1 [s 0.123456789012 name Ann t 0.246913578025]]
         FT.AGGREGATE j * LOAD 2 @size @name APPLY @size+1 AS t DIALECT 3 -> [1 [size 1 name ["Ann"] t 2]]
         FT.AGGREGATE j * LOAD * -> [1 [$ {"name":"Ann",..."#,

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::machines::{Machines, POLL_INTERVAL};
 use crate::ask::number;
+use crate::client::Client;
 use crate::cluster::tags;
 use crate::reply::Reply;
 use crate::wait::wait_for;
@@ -16,6 +17,8 @@ const PRECEDING_SLOTS: u16 = 4;
 /// With `min-in-sync-replicas`, restarted replicas wait for their primary without a limit. If that primary is gone for
 /// good, the operator forces a failover after this time.
 const FORCE_AFTER: Duration = Duration::from_secs(10);
+/// Reply timeout of a command that changes the cluster state.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Machines {
     pub fn planned_failover(&mut self, replica: usize) -> bool {
@@ -59,11 +62,11 @@ impl Machines {
         retry("the keys move", || {
             let (source, target) = self.primaries(shard)?;
             let (from, to) = (self.cluster.id(source), self.cluster.id(target));
-            self.command(target, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
-            self.command(source, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"))?;
+            self.change(target, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
+            self.change(source, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"))?;
             let address = self.cluster.addresses()[target];
             loop {
-                let keys = self.command(source, &format!("CLUSTER GETKEYSINSLOT {slot} 20"))?;
+                let keys = self.change(source, &format!("CLUSTER GETKEYSINSLOT {slot} 20"))?;
                 let keys: Vec<&str> = keys
                     .elements()
                     .into_iter()
@@ -74,7 +77,7 @@ impl Machines {
                     return Ok(());
                 }
                 let (ip, port, keys) = (address.ip(), address.port(), keys.join(" "));
-                self.command(
+                self.change(
                     source,
                     &format!("MIGRATE {ip} {port} \"\" 0 60000 REPLACE KEYS {keys}"),
                 )?;
@@ -83,8 +86,8 @@ impl Machines {
         retry("the slot gets its new owner", || {
             let (source, target) = self.primaries(shard)?;
             let assign = format!("CLUSTER SETSLOT {slot} NODE {}", self.cluster.id(target));
-            self.command(target, &assign)?;
-            self.command(source, &assign)
+            self.change(target, &assign)?;
+            self.change(source, &assign)
         })?;
         Ok(())
     }
@@ -128,8 +131,8 @@ impl Machines {
         retry("the new node joins", || {
             let primary = self.primary(shard).context("no primary")?;
             let (address, id) = (self.cluster.addresses()[primary], self.cluster.id(primary));
-            self.command(node, &format!("CLUSTER MEET {} {}", address.ip(), address.port()))?;
-            self.command(node, &format!("CLUSTER REPLICATE {id}"))
+            self.change(node, &format!("CLUSTER MEET {} {}", address.ip(), address.port()))?;
+            self.change(node, &format!("CLUSTER REPLICATE {id}"))
         })?;
         Ok(())
     }
@@ -154,9 +157,14 @@ impl Machines {
 
     /// Sends a command to a node. Returns an error reply as `Err`.
     pub fn command(&self, node: usize, line: &str) -> Result<Reply> {
-        let reply = self.cluster.connect(node)?.command(line)?;
-        ensure!(!reply.is_error(), "node {node}: {line}: {reply:?}");
-        Ok(reply)
+        call(node, self.cluster.connect(node)?, line)
+    }
+
+    /// Like [`Self::command`], but waits for a Raft commit, which takes seconds on a busy machine. The cluster must be healed.
+    fn change(&self, node: usize, line: &str) -> Result<Reply> {
+        let mut client = self.cluster.connect(node)?;
+        client.set_timeout(CHANGE_TIMEOUT);
+        call(node, client, line)
     }
 
     /// Returns the node group that serves a slot.
@@ -178,6 +186,12 @@ impl Machines {
             .zip(self.primary(next))
             .context("a shard has no primary")
     }
+}
+
+fn call(node: usize, mut client: Client, line: &str) -> Result<Reply> {
+    let reply = client.command(line)?;
+    ensure!(!reply.is_error(), "node {node}: {line}: {reply:?}");
+    Ok(reply)
 }
 
 fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {

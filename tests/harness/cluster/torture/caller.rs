@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use super::interruptions::{Interruption, Period, Symptom};
 use crate::client::Client;
 use crate::cluster::client::redirection;
 use crate::cluster::{Connect, tags};
@@ -34,13 +35,19 @@ const SCRIPT: &str = "local results = {} for i, key in ipairs(KEYS) do \
     results[i] = ARGV[i] == '' and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, ARGV[i]) \
     end return results";
 
-/// A cluster client that records its calls.
+/// A client that records its calls. It is a cluster client unless it has an entry node.
 pub(super) struct RecordingClient {
     connect: Connect,
     nodes: Vec<SocketAddr>,
     connections: HashMap<SocketAddr, Client>,
     owners: [SocketAddr; GROUP_SLOTS.len()],
     started: Instant,
+    /// When the last regular reply arrived, or the last connection was opened.
+    served_at: Instant,
+    /// The node whose standalone port is the only address in `nodes`.
+    pub entry: Option<usize>,
+    /// The requests to the entry node that got an error or no reply.
+    pub interruptions: Vec<Interruption>,
     /// Reply timeout. A call that times out is recorded with an unknown outcome.
     pub timeout: Duration,
     /// Number of replicas that WAIT must confirm after each write.
@@ -59,6 +66,9 @@ impl RecordingClient {
             nodes,
             connections: HashMap::new(),
             started,
+            served_at: started,
+            entry: None,
+            interruptions: Vec::new(),
             timeout: Duration::from_secs(5),
             wait_for_replicas: None,
             uses_scripts: false,
@@ -87,6 +97,11 @@ impl RecordingClient {
             operation,
             outcome,
         })
+    }
+
+    /// Sends commands to the entry node at once. Returns `None` if a reply is missing.
+    pub fn pipeline(&mut self, commands: &[Vec<String>]) -> Option<Vec<Reply>> {
+        self.exchange(self.nodes[0], commands).ok()
     }
 
     fn route(&mut self, operation: &ClientOperation) -> Result<Reply, CallOutcome> {
@@ -127,13 +142,44 @@ impl RecordingClient {
     fn exchange(&mut self, node: SocketAddr, commands: &[Vec<String>]) -> Result<Vec<Reply>, CallOutcome> {
         let client = match self.connections.entry(node) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert((self.connect)(node).map_err(|_| CallOutcome::Failed)?),
+            Entry::Vacant(entry) => {
+                self.served_at = Instant::now();
+                entry.insert((self.connect)(node).map_err(|_| CallOutcome::Failed)?)
+            }
         };
         client.set_timeout(self.timeout);
-        client.pipeline(commands).map_err(|_| {
+        let replies = client.pipeline(commands);
+        self.note_interruptions(&replies);
+        replies.map_err(|_| {
             self.connections.remove(&node);
             CallOutcome::Unknown
         })
+    }
+
+    fn note_interruptions(&mut self, replies: &Result<Vec<Reply>>) {
+        let Some(node) = self.entry else { return };
+        let mut symptoms = match replies {
+            Err(error) if error.is::<std::io::Error>() => vec![(Symptom::Closed, format!("{error:#}"))],
+            Err(error) => vec![(Symptom::Unknown, format!("{error:#}"))],
+            Ok(replies) => {
+                let errors = replies.iter().filter(|reply| reply.is_error());
+                errors
+                    .map(|error| (symptom(error), format!("{error:?}")))
+                    .collect()
+            }
+        };
+        symptoms.dedup_by_key(|(symptom, _)| *symptom);
+        if symptoms.is_empty() {
+            self.served_at = Instant::now();
+        }
+        let period = Period(self.served_at, Some(Instant::now()));
+        self.interruptions
+            .extend(symptoms.into_iter().map(|(symptom, text)| Interruption {
+                node,
+                period,
+                symptom,
+                text,
+            }));
     }
 
     fn commands(&self, operation: &ClientOperation) -> Vec<Vec<String>> {
@@ -175,7 +221,7 @@ impl RecordingClient {
     }
 }
 
-fn key(kind: &str, id: ObjectId) -> String {
+pub(super) fn key(kind: &str, id: ObjectId) -> String {
     format!(
         "{{{}}}{kind}{}",
         tags()[usize::from(GROUP_SLOTS[id.group])],
@@ -183,14 +229,23 @@ fn key(kind: &str, id: ObjectId) -> String {
     )
 }
 
-fn words(line: &str) -> Vec<String> {
+pub(super) fn words(line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
+fn symptom(error: &Reply) -> Symptom {
+    let has_code = |code: &&str| matches!(error, Reply::Error(text) if text.starts_with(code.as_bytes()));
+    if redirection(error).is_some() {
+        Symptom::Redirected
+    } else if REFUSALS.iter().any(has_code) {
+        Symptom::Refused
+    } else {
+        Symptom::Unknown
+    }
+}
+
 fn outcome_of_error(replies: &[Reply]) -> CallOutcome {
-    let has_code =
-        |code: &&str| matches!(replies.last(), Some(Reply::Error(text)) if text.starts_with(code.as_bytes()));
-    if REFUSALS.iter().any(has_code) {
+    if replies.last().map(symptom) == Some(Symptom::Refused) {
         CallOutcome::Failed
     } else {
         CallOutcome::Unknown

@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
+use super::interruptions::{Condition, NODE_TIMEOUT, Period, Timeline};
 use super::{FaultSchedule, PersistenceMode, TortureSettings};
 use crate::ask::persistence;
 use crate::cluster::{Cluster, Setup};
@@ -22,6 +23,8 @@ use crate::wait::{wait_for, wait_until};
 
 const DISK_MEGABYTES: u64 = 32;
 const ZONES: [&str; 3] = ["a", "b", "c"];
+/// What a server logs after a panic that ends only a connection or a job.
+const SURVIVED_PANIC: &str = "the connection or job that panicked has ended";
 /// Interval between two polls of all nodes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -38,12 +41,13 @@ pub(super) struct Machines {
     logs: Vec<(File, String)>,
     /// The nodes of each node group. No fault moves a node to another group.
     pub shards: Vec<Vec<usize>>,
-    /// Number of processes that ended without being killed.
+    /// Number of processes that ended without being killed, plus the panics that a process survived.
     pub crashes: usize,
     /// The zone of each node. The nodes of a node group are in different zones.
     pub zones: Vec<&'static str>,
     /// A node that has lost all its files and has not joined the cluster again.
     pub new_node: Option<usize>,
+    pub timeline: Timeline,
 }
 
 /// The files with which a node returns.
@@ -110,9 +114,15 @@ impl Machines {
             old_copies: Vec::new(),
             zones,
             new_node: None,
+            timeline: Timeline::default(),
             shards,
             crashes: 0,
         })
+    }
+
+    /// Notes that a condition begins now.
+    pub fn begin(&mut self, condition: Condition) {
+        self.timeline.0.push((condition, Period(Instant::now(), None)));
     }
 
     /// Returns `true` if the node is neither killed nor stopped.
@@ -136,6 +146,7 @@ impl Machines {
             .filter(|node| self.cluster.runs(*node))
             .collect();
         for &node in &running {
+            self.begin(Condition::Killed(node));
             self.cluster.signal(node, Signal::SIGKILL)?;
         }
         running.iter().for_each(|node| self.remove_process(*node));
@@ -144,6 +155,7 @@ impl Machines {
 
     /// Shuts a node down with SIGTERM.
     pub fn shut_down(&mut self, node: usize) -> Result<()> {
+        self.begin(Condition::Killed(node));
         self.cluster.signal(node, Signal::SIGTERM)?;
         let server = self.cluster.nodes[node]
             .server
@@ -163,6 +175,7 @@ impl Machines {
     pub fn stop(&mut self, node: usize) -> Result<bool> {
         let is_possible = self.is_unimpaired(node);
         if is_possible {
+            self.begin(Condition::Impaired(node));
             self.cluster.stop(node)?;
         }
         Ok(is_possible)
@@ -183,6 +196,7 @@ impl Machines {
     pub fn hang_disk(&mut self, node: usize) -> Result<bool> {
         let is_possible = self.is_unimpaired(node);
         if is_possible {
+            self.begin(Condition::Impaired(node));
             self.hung_disks.insert(node, self.disks[node].hang()?);
         }
         Ok(is_possible)
@@ -327,6 +341,7 @@ impl Machines {
                 .unwrap_or_else(|error| Some(format!("{error:#}")));
             Ok(problem.is_none())
         });
+        self.timeline.heal(true);
         waited.with_context(|| problem.unwrap_or_default())
     }
 
@@ -380,6 +395,7 @@ impl Machines {
         let new: Vec<&str> = text.lines().rev().take_while(|line| line != last).collect();
         for line in new.into_iter().rev() {
             let _best_effort = writeln!(file, "{line}");
+            self.crashes += usize::from(line.contains(SURVIVED_PANIC));
             line.clone_into(last);
         }
     }
@@ -437,8 +453,12 @@ fn setup(settings: &TortureSettings) -> Setup {
         .on_hosts()
         .directive("auto-aof-rewrite-min-size", "128kb")
         .directive("cluster-require-full-coverage", "no");
+    if settings.is_standalone {
+        setup = setup.directive("cluster-node-timeout", &NODE_TIMEOUT.as_millis().to_string());
+    }
     setup.directives.extend(settings.directives.iter().cloned());
-    setup.replicas = settings.replicas;
+    (setup.primaries, setup.replicas) = (settings.primaries, settings.replicas);
+    setup.standalone = settings.is_standalone;
     setup.program.clone_from(&settings.other_server);
     setup
 }

@@ -12,6 +12,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::caller::GROUP_SLOTS;
+use super::interruptions::Condition;
 use super::machines::{Machines, RemainingFiles};
 use super::plan::{ClusterFault, Episode, FaultPlan, FaultTarget};
 use super::probes::Probes;
@@ -134,12 +135,13 @@ impl<'r> Nemesis<'r> {
                 FaultTarget::Any => likely[rng.random_range(0..likely.len())],
             };
             nodes.sort_by_key(|node| *node != target);
-            let several = rng.random_range(2..nodes.len() - 1);
+            let several = rng.random_range(2..(nodes.len() - 1).max(3));
             self.clients.burst();
             self.note(&format!(
                 "{fault:?}: node {target}, sides {:?}",
                 nodes.split_at(several)
             ))?;
+            self.begin(fault, &nodes);
             if self.inject(fault, &roles, &nodes, several, rng)? {
                 *self.report.faults.entry(fault).or_default() += 1;
                 std::thread::sleep(pause);
@@ -148,6 +150,25 @@ impl<'r> Nemesis<'r> {
             }
         }
         Ok(())
+    }
+
+    /// Notes the start of a fault, and the nodes that it cuts off. `Machines` notes those that are killed or frozen.
+    fn begin(&mut self, fault: ClusterFault, nodes: &[usize]) {
+        use ClusterFault::*;
+        let machines = &mut *self.machines;
+        machines.begin(if fault.is_planned() {
+            Condition::PlannedChange
+        } else {
+            Condition::Fault
+        });
+        for &node in nodes {
+            if matches!(fault, Split | Bridge | Ring | SingleLink | RandomLinks)
+                || (matches!(fault, Isolate | OneWay) && node == nodes[0])
+                || (fault == IsolateZone && machines.zones[node] == machines.zones[nodes[0]])
+            {
+                machines.begin(Condition::Impaired(node));
+            }
+        }
     }
 
     fn choose_roles(&self, rng: &mut SmallRng) -> EpisodeRoles {
@@ -275,6 +296,7 @@ impl<'r> Nemesis<'r> {
             self.machines.cluster.network()?.slow(node, Duration::ZERO);
             self.machines.heal(node)?;
         }
+        self.machines.timeline.heal(false);
         match self.machines.new_node.take() {
             Some(node) => self.machines.join_as_new(node),
             None => Ok(()),

@@ -182,12 +182,22 @@ impl<'s> FaultPlan<'s> {
 }
 
 impl ClusterFault {
+    /// Returns `true` for an operator's action that clients should not notice.
+    pub(super) fn is_planned(self) -> bool {
+        matches!(
+            self,
+            Self::MigrateSlot | Self::MigrateKeys | Self::PlannedFailover
+        )
+    }
+
     /// Returns the targets of this fault, or none if it does not suit the settings. A single fault must leave a majority
     /// and one copy of every node group.
     fn targets(self, settings: &TortureSettings) -> &'static [FaultTarget] {
         use ClusterFault::*;
         let has_aof = settings.persistence.has_aof();
         match (settings.schedule, self) {
+            // Three nodes form neither a bridge with two sides nor a ring.
+            (_, MigrateSlot | MigrateKeys | Bridge | Ring) if settings.primaries == 1 => &[],
             // Without an AOF, a full disk does not cause a failover: after a failed snapshot, the primary refuses writes.
             (FaultSchedule::Single, FullDisk) if !has_aof => &[],
             (_, TornFile | KillSeveral | KillAll) if !has_aof => &[],

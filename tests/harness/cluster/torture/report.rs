@@ -5,15 +5,20 @@ use std::fmt;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use super::ClusterFault;
+use super::interruptions::{Interruption, Period, Timeline, Verdict};
 use super::plan::PlannedFault;
 use super::probes::FaultEffect;
+use super::workload::ClientRecords;
 use crate::failover::median_and_worst;
 use crate::history::{self, Anomaly, AnomalyKind, CallOutcome, ClientOperation, RecordedCall};
+
+/// Maximum number of interruptions that the report of one run shows.
+const MAX_REPORTED_VIOLATIONS: usize = 5;
 
 /// Statistics from one or more runs of the cluster torture test.
 #[derive(Debug, Default)]
@@ -28,7 +33,7 @@ pub struct TortureReport {
     pub(super) outages: Vec<Outage>,
     /// Number of injected faults of each kind.
     pub faults: BTreeMap<ClusterFault, usize>,
-    /// Number of processes that ended without being killed.
+    /// Number of processes that ended without being killed, plus the panics that a process survived.
     pub crashes: usize,
     /// Number of write calls that got a reply.
     pub writes: usize,
@@ -43,6 +48,14 @@ pub struct TortureReport {
     /// The duration of each period of data loss. During such a period, the cluster acknowledged writes to a slot and
     /// later lost them.
     pub loss_windows: Vec<Duration>,
+    /// Number of calls on standalone ports that got an error or no reply, by their explanation.
+    pub interruptions: BTreeMap<Verdict, usize>,
+    /// The first few interruptions of each run that break a promise.
+    violations: Vec<String>,
+    /// Number of pipelines on standalone ports whose replies were exact.
+    pub pipelines: usize,
+    /// The pipelines whose commands did not take effect once and in order.
+    pub pipeline_violations: Vec<String>,
 }
 
 /// The effect of one single fault.
@@ -55,11 +68,14 @@ pub(super) struct Outage {
 }
 
 impl TortureReport {
-    /// Returns `true` if the runs finished without an anomaly, a crash, or an outage over the limit.
+    /// Returns `true` if the runs finished without an anomaly, a crash, an outage over the limit, or a violation on a
+    /// standalone port.
     pub fn is_clean(&self) -> bool {
         self.failures.is_empty()
             && self.anomalies.is_empty()
             && self.crashes == 0
+            && self.pipeline_violations.is_empty()
+            && !self.interruptions.keys().any(|verdict| verdict.is_violation())
             && self
                 .outages
                 .iter()
@@ -78,6 +94,12 @@ impl TortureReport {
         self.failed += other.failed;
         self.unknown += other.unknown;
         self.loss_windows.extend(other.loss_windows);
+        self.violations.extend(other.violations);
+        self.pipelines += other.pipelines;
+        self.pipeline_violations.extend(other.pipeline_violations);
+        for (verdict, count) in other.interruptions {
+            *self.interruptions.entry(verdict).or_default() += count;
+        }
         for (fault, count) in other.faults {
             *self.faults.entry(fault).or_default() += count;
         }
@@ -110,6 +132,35 @@ impl TortureReport {
         }
         Ok(())
     }
+
+    /// Judges what only clients of standalone ports record. Lists their interruptions in the folder `output`.
+    pub(super) fn check_standalone(
+        &mut self,
+        records: &ClientRecords,
+        timeline: &Timeline,
+        started: Instant,
+        output: &Path,
+    ) -> Result<()> {
+        self.pipelines = records.pipelines;
+        self.pipeline_violations.clone_from(&records.pipeline_violations);
+        let lines = records.interruptions.iter().map(|interruption| {
+            let verdict = timeline.judge(interruption);
+            *self.interruptions.entry(verdict).or_default() += 1;
+            let Interruption {
+                node,
+                period: Period(from, to),
+                text,
+                ..
+            } = interruption;
+            let [from, to] = [*from, to.unwrap_or(*from)].map(|time| (time - started).as_secs_f64());
+            let line = format!("{from:.3} {to:.3} node {node}: {verdict:?}: {text}");
+            if verdict.is_violation() && self.violations.len() < MAX_REPORTED_VIOLATIONS {
+                self.violations.push(line.clone());
+            }
+            line
+        });
+        write_lines(&output.join("interruptions.log"), lines)
+    }
 }
 
 impl fmt::Display for TortureReport {
@@ -132,6 +183,13 @@ impl fmt::Display for TortureReport {
             f,
             "{failed} failed, {unknown} unknown, {crashes} crashes, anomalies: {anomalies:?}"
         )?;
+        if self.pipelines > 0 {
+            write!(
+                f,
+                ", {} exact pipelines, interruptions: {:?}",
+                self.pipelines, self.interruptions
+            )?;
+        }
         if !self.loss_windows.is_empty() {
             let (median, worst) = median_and_worst(&self.loss_windows);
             write!(
@@ -142,6 +200,12 @@ impl fmt::Display for TortureReport {
         }
         if !self.outages.is_empty() {
             write!(f, ", unavailable: {}", summary(self.outages.iter()))?;
+        }
+        for violation in &self.violations {
+            write!(f, "\n  interruption: {violation}")?;
+        }
+        for violation in &self.pipeline_violations {
+            write!(f, "\n  pipeline: {violation}")?;
         }
         self.failures
             .iter()

@@ -23,7 +23,11 @@ pub struct TortureSettings {
     pub faults: Vec<ClusterFault>,
     /// A `redis-server` or `valkey-server` to run instead of Holdfast.
     pub other_server: Option<PathBuf>,
-    /// Number of replicas per primary. The cluster has three primaries.
+    /// If true, each client uses the standalone port of one node.
+    pub is_standalone: bool,
+    /// Number of primaries.
+    pub primaries: usize,
+    /// Number of replicas per primary.
     pub replicas: usize,
     /// What the nodes write to their disks.
     pub persistence: PersistenceMode,
@@ -76,6 +80,15 @@ pub enum PersistenceMode {
     Always,
 }
 
+/// The number of shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ClusterShape {
+    /// One primary with two replicas.
+    OneShard,
+    /// Three primaries with their replicas.
+    ThreeShards,
+}
+
 /// The settings that the caller fixes. The seed chooses the others, and 24 consecutive seeds cover all its choices.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct FixedSettings {
@@ -91,6 +104,9 @@ pub struct FixedSettings {
     /// The value of `min-in-sync-replicas`, 0 or 1. Default: chosen by the seed.
     #[arg(long, value_parser = value_parser!(u8).range(0..=1))]
     pub min_in_sync_replicas: Option<u8>,
+    /// Gives each client one node's standalone port, in a cluster of this shape. Default: cluster clients.
+    #[arg(long, value_name = "SHAPE")]
+    pub standalone: Option<ClusterShape>,
 }
 
 impl TortureSettings {
@@ -102,7 +118,17 @@ impl TortureSettings {
         let persistence = fixed
             .persistence
             .unwrap_or(PersistenceMode::value_variants()[(seed % 4) as usize]);
-        let replicas = fixed.replicas.map_or(1 + (seed / 4 % 2) as usize, usize::from);
+        let has_one_shard = fixed.standalone == Some(ClusterShape::OneShard);
+        let replicas = if has_one_shard {
+            2
+        } else {
+            1 + (seed / 4 % 2) as usize
+        };
+        let replicas = fixed.replicas.map_or(replicas, usize::from);
+        ensure!(
+            !has_one_shard || replicas == 2,
+            "one shard needs two replicas, because two nodes have no majority without each other"
+        );
         let (round, has_aof) = (seed / 8 % 3, persistence.has_aof());
         let schedule = fixed
             .schedule
@@ -131,6 +157,8 @@ impl TortureSettings {
             schedule,
             faults: Vec::new(),
             other_server: None,
+            is_standalone: fixed.standalone.is_some(),
+            primaries: if has_one_shard { 1 } else { 3 },
             replicas,
             persistence,
             requires_replica,
@@ -148,10 +176,11 @@ impl fmt::Display for TortureSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {} ({:?}, persistence {:?}, replicas {}, min-in-sync-replicas {})",
+            "seed {} ({:?}, persistence {:?}, primaries {}, replicas {}, min-in-sync-replicas {})",
             self.seed,
             self.schedule,
             self.persistence,
+            self.primaries,
             self.replicas,
             u8::from(self.requires_replica)
         )

@@ -1,5 +1,6 @@
 //! The clients of a torture run. Half of them run on the nodes' hosts, so network partitions affect them too. The
-//! others can reach every node, so they can see an old and a new primary at the same time.
+//! others can reach every node, so they can see an old and a new primary at the same time. On standalone ports, each
+//! client uses one node, and all slots.
 //!
 //! Must not know: commands, the kinds of fault.
 
@@ -14,6 +15,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::TortureSettings;
 use super::caller::{GROUP_SLOTS, RecordingClient};
+use super::interruptions::{Interruption, NODE_TIMEOUT};
+use super::pipelines::Pipelines;
 use crate::cluster::Cluster;
 use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::wait::wait_for;
@@ -25,14 +28,28 @@ const GENERATION_SECONDS: u64 = 20;
 /// Clients run without a rate limit for this long before each fault, and for equally long after it.
 const BURST: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// With `min-in-sync-replicas`, a forwarded write that takes this long may have been visible on a primary that then lost it.
+/// The entry node has repeated it on the next primary. This is half of `replica-lag-max`.
+const REPEATED_WRITE_TIME: Duration = Duration::from_millis(250);
 
 /// The running clients. They stop when this is dropped.
 pub(super) struct TortureClients {
     control: Arc<ClientControl>,
-    threads: Vec<JoinHandle<Result<Vec<RecordedCall>>>>,
+    threads: Vec<JoinHandle<Result<ClientRecords>>>,
     final_reader: RecordingClient,
     /// True if a read may show a write that is never acknowledged.
     allows_dirty_reads: bool,
+    is_standalone: bool,
+}
+
+/// What clients have seen.
+#[derive(Default)]
+pub(super) struct ClientRecords {
+    pub history: Vec<RecordedCall>,
+    pub interruptions: Vec<Interruption>,
+    /// Number of complete rounds of [`Pipelines`].
+    pub pipelines: usize,
+    pub pipeline_violations: Vec<String>,
 }
 
 struct ClientControl {
@@ -41,6 +58,7 @@ struct ClientControl {
     burst_until_ms: AtomicU64,
     next_value: AtomicU64,
     is_stopped: AtomicBool,
+    pipelines: Pipelines,
 }
 
 impl TortureClients {
@@ -51,29 +69,36 @@ impl TortureClients {
             burst_until_ms: AtomicU64::new(0),
             next_value: AtomicU64::new(1),
             is_stopped: AtomicBool::new(false),
+            pipelines: Pipelines::new(CLIENTS, settings.requires_replica.then_some(REPEATED_WRITE_TIME)),
         });
-        let client_on = |host| {
-            RecordingClient::new(
-                cluster.connect_from(host, CONNECT_TIMEOUT),
-                cluster.addresses(),
-                started,
-            )
+        let client_on = |host, entry: Option<usize>| {
+            let nodes = entry.map_or_else(
+                || cluster.addresses(),
+                |node| vec![cluster.standalone_address(node)],
+            );
+            let mut client =
+                RecordingClient::new(cluster.connect_from(host, CONNECT_TIMEOUT), nodes, started);
+            client.entry = entry;
+            client
         };
         let mut seeds = SmallRng::seed_from_u64(settings.seed);
         let spawn = |number: usize| {
-            let mut client = client_on(if number < CLIENTS / 2 {
-                number % cluster.count()
+            let node = number % cluster.count();
+            let host = if number < CLIENTS / 2 {
+                node
             } else {
                 cluster.clients()
-            });
+            };
+            let mut client = client_on(host, settings.is_standalone.then_some(node));
             client.wait_for_replicas = settings.uses_wait.then_some(settings.replicas as i64);
             client.blocks = true;
             let (control, rng) = (Arc::clone(&control), SmallRng::from_rng(&mut seeds));
-            std::thread::spawn(move || control.run_client(client, number % GROUP_SLOTS.len(), rng))
+            std::thread::spawn(move || control.run_client(client, number, rng))
         };
         Self {
             threads: (0..CLIENTS).map(spawn).collect(),
-            final_reader: client_on(cluster.clients()),
+            final_reader: client_on(cluster.clients(), None),
+            is_standalone: settings.is_standalone,
             allows_dirty_reads: settings.requires_replica,
             control,
         }
@@ -90,19 +115,19 @@ impl TortureClients {
         std::thread::sleep(BURST);
     }
 
-    /// Stops the clients, reads every object, and returns all calls sorted by start time.
-    pub fn finish(mut self) -> Result<Vec<RecordedCall>> {
+    /// Stops the clients, reads every object, and returns their records. The calls are sorted by start time.
+    pub fn finish(mut self) -> Result<ClientRecords> {
         self.control.is_stopped.store(true, Ordering::Relaxed);
-        let mut history = Vec::new();
+        let (mut history, mut interruptions) = (Vec::new(), Vec::new());
         for thread in self.threads.drain(..) {
-            history.extend(
-                thread
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
-            );
+            let records = thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            history.extend(records.history);
+            interruptions.extend(records.interruptions);
         }
         if self.allows_dirty_reads {
-            remove_possibly_dirty_reads(&mut history);
+            remove_possibly_dirty_reads(&mut history, self.is_standalone);
         }
         let mut read = |operation: ClientOperation| {
             wait_for("a final read is answered", || {
@@ -122,7 +147,14 @@ impl TortureClients {
             }
         }
         history.sort_by_key(|call| call.start_us);
-        Ok(history)
+        interruptions.sort_by_key(|interruption| interruption.period.1);
+        let (pipelines, pipeline_violations) = self.control.pipelines.finish();
+        Ok(ClientRecords {
+            history,
+            interruptions,
+            pipelines,
+            pipeline_violations,
+        })
     }
 }
 
@@ -136,19 +168,32 @@ impl Drop for TortureClients {
 }
 
 impl ClientControl {
-    /// Runs one client until it is stopped. The client uses only one slot, so that an outage of one node group does not
+    /// Runs one client until it is stopped. A cluster client uses only one slot, so that an outage of one node group does not
     /// reduce the load on the others.
     fn run_client(
         &self,
         mut client: RecordingClient,
-        group: usize,
+        number: usize,
         mut rng: SmallRng,
-    ) -> Result<Vec<RecordedCall>> {
+    ) -> Result<ClientRecords> {
         let mut history = Vec::new();
         while !self.is_stopped.load(Ordering::Relaxed) {
-            // Vary the timeout. With a short timeout, the client finds the new primary early. With a long one, it
-            // receives late replies from the old primary.
-            client.timeout = Duration::from_millis(if rng.random() { 800 } else { 5000 });
+            let mut group = number % GROUP_SLOTS.len();
+            if client.entry.is_some() {
+                client.timeout = 4 * NODE_TIMEOUT;
+                group = rng.random_range(0..GROUP_SLOTS.len());
+                // The first client writes most often and all others watch it, so that a reader often meets a round.
+                match rng.random_range(0..8) {
+                    choice if choice == 0 || number == 0 => self.pipelines.write(number, &mut client),
+                    1 => self.pipelines.read(rng.random_range(0..CLIENTS), &mut client),
+                    2 => self.pipelines.read(0, &mut client),
+                    _ => {}
+                }
+            } else {
+                // Vary the timeout. With a short timeout, the client finds the new primary early. With a long one, it
+                // receives late replies from the old primary.
+                client.timeout = Duration::from_millis(if rng.random() { 800 } else { 5000 });
+            }
             client.uses_scripts = rng.random();
             let id = ObjectId {
                 group,
@@ -163,7 +208,11 @@ impl ClientControl {
             }
             history.push(call);
         }
-        Ok(history)
+        Ok(ClientRecords {
+            history,
+            interruptions: client.interruptions,
+            ..ClientRecords::default()
+        })
     }
 
     fn generation(&self) -> u64 {
@@ -196,14 +245,20 @@ impl ClientControl {
 
 /// Removes the reads that may have seen a write with an unknown outcome. With `min-in-sync-replicas`, a primary whose
 /// replica is late can show such a write, and a failover then removes it (ADR 0048). The write's fate is decided once
-/// its slot has acknowledged a later write.
-fn remove_possibly_dirty_reads(history: &mut Vec<RecordedCall>) {
+/// its slot has acknowledged a later write. If the calls `are_forwarded`, a slow write may have had that fate before it
+/// was repeated.
+fn remove_possibly_dirty_reads(history: &mut Vec<RecordedCall>, are_forwarded: bool) {
     let group = |call: &RecordedCall| call.operation.object().group;
     let is_read = |call: &RecordedCall| {
         !call.operation.is_write()
             || (call.is_answered() && matches!(call.operation, ClientOperation::Pop(_, None)))
     };
     let writes = || history.iter().filter(|call| !is_read(call));
+    let is_slow =
+        |call: &RecordedCall| Duration::from_micros(call.end_us - call.start_us) >= REPEATED_WRITE_TIME;
+    let repeated = writes()
+        .filter(|write| are_forwarded && write.is_answered() && is_slow(write))
+        .map(|write| (group(write), write.start_us, write.end_us));
     let undecided: Vec<(usize, u64, u64)> = writes()
         .filter(|write| write.outcome == CallOutcome::Unknown)
         .map(|write| {
@@ -216,6 +271,7 @@ fn remove_possibly_dirty_reads(history: &mut Vec<RecordedCall>) {
                 later.map(|next| next.end_us).min().unwrap_or(u64::MAX),
             )
         })
+        .chain(repeated)
         .collect();
     history.retain(|call| {
         let overlaps = |&(slot, from_us, to_us): &(usize, u64, u64)| {
@@ -256,7 +312,7 @@ mod tests {
             outcome,
         };
         let mut history: Vec<_> = (0u64..).zip(calls).map(record).collect();
-        remove_possibly_dirty_reads(&mut history);
+        remove_possibly_dirty_reads(&mut history, false);
         assert_eq!(
             Vec::from_iter(history.iter().map(|call| call.start_us)),
             [0, 10, 20, 50, 60]

@@ -5,7 +5,8 @@ use super::{Case, message};
 use crate::differential::replies::sorted;
 use crate::reply::Reply;
 
-pub(super) const ENTRIES: &[Entry] = &[
+/// These differences also occur between two Holdfast servers.
+pub(super) const BY_CHANCE: &[Entry] = &[
     Encodings(
         "SPOP with a count may rebuild the set; the oracle gets SREM instead, which never does",
         &[
@@ -20,11 +21,19 @@ pub(super) const ENTRIES: &[Entry] = &[
         &["spop", "srem"],
         |call| call.is(&["SPOP"]),
     ),
+    Replies("SORT leaves the order of equal weights undefined", differ_in_ties),
+    Events(
+        "SORT looks up the weights of a set's members in an undefined order",
+        &["keymiss"],
+        |call| call.is(&["SORT", "SORT_RO"]) && (call.has("BY") || call.has("GET")),
+    ),
+];
+
+pub(super) const ENTRIES: &[Entry] = &[
     Replies(
         "the error for unbalanced streams has the wording of Redis 8.8",
         |c| c.subject_says("Unbalanced") && c.oracle_says("Unbalanced"),
     ),
-    Replies("SORT leaves the order of equal weights undefined", differ_in_ties),
     Replies(
         "ACL checks the keys that are found even if others are not; the oracle then checks none, or others first",
         |c| {
@@ -63,11 +72,6 @@ pub(super) const ENTRIES: &[Entry] = &[
     Replies(
         "only Redis 8 omits the empty argument list of an unknown command",
         |c| c.call.0.len() == 1 && c.subject_says("unknown command") && c.oracle_says("unknown command"),
-    ),
-    Events(
-        "SORT looks up the weights of a set's members in an undefined order",
-        &["keymiss"],
-        |call| call.is(&["SORT", "SORT_RO"]) && (call.has("BY") || call.has("GET")),
     ),
     Skip(
         "Redis 8 and Valkey truncate the index of LSET to 32 bits",

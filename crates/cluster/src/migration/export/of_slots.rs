@@ -25,21 +25,21 @@ impl<'a> OfSlots<'a> {
             skips: false,
         }
     }
-
-    fn wants(&self, meta: &KeyMeta<'_>) -> bool {
-        self.slots.contains(key_slot(meta.key))
-    }
 }
 
 impl SnapshotSink for OfSlots<'_> {
+    fn wants(&self, key: &[u8]) -> bool {
+        self.slots.contains(key_slot(key))
+    }
+
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
-        if self.wants(meta) {
+        if self.wants(meta.key) {
             self.commands.value(meta, value);
         }
     }
 
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
-        self.skips = !self.wants(meta);
+        self.skips = !self.wants(meta.key);
         if !self.skips {
             self.commands.begin(meta, kind, len);
         }

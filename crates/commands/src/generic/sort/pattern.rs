@@ -1,7 +1,7 @@
 //! The BY and GET patterns of SORT. For each element, SORT substitutes the element for the `*` in the pattern. It then
 //! looks up the resulting key or hash field.
 
-use holdfast_storage::data::Data;
+use holdfast_storage::data::{Data, WarmError};
 use holdfast_storage::value::ValueRef;
 
 /// A parsed BY or GET pattern.
@@ -17,6 +17,23 @@ pub(super) enum Pattern<'a> {
         after: &'a [u8],
         field: Option<&'a [u8]>,
     },
+}
+
+/// Makes the values hot that `patterns` refer to. This must precede [`Pattern::look_up`], and any write.
+pub(super) fn warm(
+    data: &mut Data<'_, '_>,
+    patterns: &[Pattern<'_>],
+    elements: &[Vec<u8>],
+) -> Result<(), WarmError> {
+    let affixes = patterns.iter().filter_map(|pattern| match *pattern {
+        Pattern::Key { before, after, .. } => Some((before, after)),
+        Pattern::Element | Pattern::Constant => None,
+    });
+    data.warm(affixes.flat_map(|(before, after)| {
+        elements
+            .iter()
+            .map(move |element| [before, element, after].concat())
+    }))
 }
 
 impl<'a> Pattern<'a> {
@@ -67,6 +84,7 @@ impl<'a> Pattern<'a> {
         };
         let key = [before, element, after].concat();
         match (data.get(&key), field) {
+            (Some(ValueRef::Cold(cold)), _) => cold.unexpected(),
             (Some(ValueRef::Hash(hash)), Some(field)) => match hash.get(field) {
                 None => with(None),
                 Some(value) => value.with_bytes(|text| with(Some(text))),

@@ -33,6 +33,8 @@ struct VectorArguments<'a> {
     vector: &'a [u8],
     method: VectorMethod,
     filter: &'a [u8],
+    /// `POLICY ADHOC`.
+    is_exact: bool,
     score_name: Option<&'a [u8]>,
 }
 
@@ -151,6 +153,7 @@ impl<'a> VectorArguments<'a> {
                 ef_runtime: None,
             },
             filter: b"*",
+            is_exact: false,
             score_name: None,
         };
         if reader.accept("KNN") {
@@ -163,7 +166,8 @@ impl<'a> VectorArguments<'a> {
             if reader.accept("YIELD_SCORE_AS") {
                 arguments.score_name = Some(reader.word()?);
             } else if !has_filter && reader.accept("FILTER") {
-                (arguments.filter, has_filter) = (read_filter(reader)?, true);
+                (arguments.filter, arguments.is_exact) = read_filter(reader)?;
+                has_filter = true;
             } else {
                 return Ok(arguments);
             }
@@ -230,6 +234,7 @@ impl<'a> VectorArguments<'a> {
                     vector,
                     count,
                     ef_runtime,
+                    is_exact: self.is_exact,
                     distance_name: String::new(),
                 });
             }
@@ -266,30 +271,28 @@ impl<'a> VectorArguments<'a> {
     }
 }
 
-/// Reads `[count] query [POLICY name] [BATCH_SIZE size]`, and returns the query. The two tuning hints are ignored.
-fn read_filter<'a>(reader: &mut QueryReader<'a>) -> Result<&'a [u8], QueryError> {
+/// Reads `[count] query [POLICY name] [BATCH_SIZE size]`, and returns the query and whether the policy is ADHOC.
+fn read_filter<'a>(reader: &mut QueryReader<'a>) -> Result<(&'a [u8], bool), QueryError> {
     let is_count = |word: &&[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_digit);
     if !reader.rest().first().is_some_and(is_count) {
         return read_filter_and_hints(reader);
     }
     let mut list = reader.sublist()?;
-    let query = read_filter_and_hints(&mut list)?;
-    list.end().map(|()| query)
+    let filter = read_filter_and_hints(&mut list)?;
+    list.end().map(|()| filter)
 }
 
-fn read_filter_and_hints<'a>(reader: &mut QueryReader<'a>) -> Result<&'a [u8], QueryError> {
+fn read_filter_and_hints<'a>(reader: &mut QueryReader<'a>) -> Result<(&'a [u8], bool), QueryError> {
     let query = reader.word()?;
-    if reader.accept("POLICY")
-        && !["ADHOC", "ADHOC_BF", "BATCHES"]
-            .iter()
-            .any(|name| reader.accept(name))
-    {
+    let has_policy = reader.accept("POLICY");
+    let is_exact = has_policy && (reader.accept("ADHOC") || reader.accept("ADHOC_BF"));
+    if has_policy && !is_exact && !reader.accept("BATCHES") {
         return Err(QueryError::Invalid("POLICY must be ADHOC or BATCHES"));
     }
     if reader.accept("BATCH_SIZE") {
         reader.positive_integer()?;
     }
-    Ok(query)
+    Ok((query, is_exact))
 }
 
 impl<'a> CombineArguments<'a> {

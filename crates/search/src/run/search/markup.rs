@@ -5,7 +5,9 @@
 use std::collections::HashSet;
 
 use holdfast_search_aggregate::RowValue;
-use holdfast_search_query::highlight::{HighlightTags, Highlighter, MAX_MARKUP_BYTES, SummaryOptions};
+use holdfast_search_query::highlight::{
+    FieldText, HighlightTags, Highlighter, MAX_MARKUP_BYTES, SummaryOptions,
+};
 use holdfast_search_query::schema::{FieldId, SchemaFieldKind};
 use holdfast_search_query::tree::ParsedQuery;
 
@@ -127,6 +129,7 @@ impl TextMarkup {
     ) -> Result<(), QueryError> {
         let highlighter = Highlighter::new(query, &run.live.definition);
         for row in rows {
+            let language = row.language;
             for target in &self.targets {
                 let Some(RowValue::Bytes(text)) = target.place.find(row) else {
                     continue;
@@ -140,7 +143,12 @@ impl TextMarkup {
                 let allowance = &run.allowance;
                 allowance.check_room(text.len().div_ceil(2).saturating_mul(bytes_per_word))?;
                 allowance.check_time()?;
-                let rendered = highlighter.render(target.field, text, tags, summary);
+                let value = FieldText {
+                    field: target.field,
+                    language,
+                    text,
+                };
+                let rendered = highlighter.render(value, tags, summary, || allowance.deadline.spend(1))?;
                 allowance.charge(rendered.len().saturating_sub(text.len()))?;
                 *text = rendered;
             }

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use holdfast_search_index::{HitOrder, SearchPlan};
 use holdfast_search_query::options::{AliasedName, quoted};
+use holdfast_search_query::schema::IndexedType;
 use holdfast_search_query::tree::QueryNode;
 use holdfast_storage::geo::{DistanceUnit, Point};
 use holdfast_storage::numeric::parse_f64;
@@ -94,6 +95,7 @@ impl<'a> SearchArguments<'a> {
     fn check(&self, shared: &SharedArguments<'_>) -> Result<(), QueryError> {
         let maximum = shared.environment.settings.max_search_results;
         let flags = shared.environment.definition.flags;
+        let is_json = shared.environment.definition.key_type == IndexedType::Json;
         let (offset, count) = self.limit.unwrap_or_default();
         if count > maximum {
             Err(QueryError::AboveMaximum("LIMIT", maximum))
@@ -110,6 +112,10 @@ impl<'a> SearchArguments<'a> {
         } else if self.markup.is_used() && (flags.no_offsets || flags.no_highlight) {
             Err(QueryError::Invalid(
                 "Cannot use HIGHLIGHT or SUMMARIZE, because the index has NOOFFSETS or NOHL",
+            ))
+        } else if self.markup.is_used() && is_json && self.returned.is_none() && !self.parts.omits_content {
+            Err(QueryError::Invalid(
+                "HIGHLIGHT and SUMMARIZE need RETURN with field names on a JSON index",
             ))
         } else {
             Ok(())

@@ -16,7 +16,7 @@ pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|load",
         arity: 2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Reloads the ACL file.",
@@ -31,7 +31,7 @@ pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|save",
         arity: 2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Writes the users to the ACL file.",

@@ -34,7 +34,7 @@ pub(super) const ACL_DRYRUN: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|dryrun",
         arity: -4,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Reports whether a user may run a command, without running it.",
@@ -70,7 +70,7 @@ pub(super) const ACL_WHOAMI: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|whoami",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Returns the name of this connection's user.",

@@ -13,7 +13,7 @@ pub(super) const ACL_LOG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|log",
         arity: -2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists or clears recent ACL denials.",

@@ -17,7 +17,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|setuser",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         secrets: SecretArgs::From(2),
         group: CommandGroup::Server,
         since: "6.0.0",
@@ -35,7 +35,7 @@ pub(super) const ACL_GETUSER: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|getuser",
         arity: 3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         secrets: SecretArgs::From(2),
         group: CommandGroup::Server,
         since: "6.0.0",
@@ -52,7 +52,7 @@ pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|deluser",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         secrets: SecretArgs::From(2),
         group: CommandGroup::Server,
         since: "6.0.0",
@@ -70,7 +70,7 @@ pub(super) const ACL_LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|list",
         arity: 2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists the users as lines of an ACL file.",
@@ -85,7 +85,7 @@ pub(super) const ACL_USERS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|users",
         arity: 2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NOT_FORWARDED),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists the names of the users.",

@@ -101,7 +101,7 @@ pub const fn changes(run: Handler) -> Action<ClusterHandler> {
 /// Runs any subcommand of CLUSTER.
 pub fn run(call: &mut Call<'_, '_>, handler: ClusterHandler, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
-    let Some(cluster) = server.cluster.get() else {
+    let Some(cluster) = call.visible_cluster() else {
         return Err(super::off());
     };
     if call.locked.is_some() && handler.changes_cluster {

@@ -60,7 +60,7 @@ pub fn get_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 
 /// CLUSTER FLUSHSLOT slot [ASYNC|SYNC]
 pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let cluster = call.server.cluster.get().cloned().ok_or_else(super::off)?;
+    let cluster = call.visible_cluster().cloned().ok_or_else(super::off)?;
     if args.len() > 4 {
         return Err(wrong_subcommand(call.entry, args));
     }

@@ -315,9 +315,9 @@ pub fn links(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         reply.bulk(b"events");
         reply.bulk(if link.inbound { b"r" } else { b"rw" });
         reply.bulk(b"send-buffer-allocated");
-        reply.int(link.queued as i64);
+        reply.int(link.queued_bytes as i64);
         reply.bulk(b"send-buffer-used");
-        reply.int(link.queued as i64);
+        reply.int(link.queued_bytes as i64);
     }
     Ok(ClusterReply::Answered)
 }

@@ -48,7 +48,7 @@ fn trim_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     // Skip the ownership check when replaying a log. The command was checked when it first ran, and the slots may have
     // changed owner since.
     let cluster = match call.w.source {
-        Source::Clients => Some(call.server.cluster.get().cloned().ok_or_else(super::off)?),
+        Source::Clients => Some(call.visible_cluster().cloned().ok_or_else(super::off)?),
         Source::Replay | Source::Mirror => None,
     };
     let (slots, may_wait) = (parse(args)?, call.locked.is_none());

@@ -3,6 +3,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_engine::execute;
+use holdfast_storage::cold::ColdError;
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::{Locked, ShardSet};
@@ -15,23 +16,23 @@ use crate::commands::{Call, ServerResult};
 pub(super) fn all(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let digest = call.with_shards(&ShardSet::Some([0].into_iter().collect()), |locked, _| {
         dataset(locked)
-    });
+    })?;
     call.w.reply.simple(&digest.to_string());
     DONE
 }
 
 pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = call.session.db;
-    let digests: Vec<Digest> = call.with_all(|locked, w| {
+    let digests = call.with_all(|locked, w| {
         let mut data = execute::data_to_read(w, locked, db);
         args.from(2)
             .map(|key| {
-                data.peek_entry(key).map_or_else(Digest::default, |entry| {
-                    of(ValueDigest::new(kind(entry.kind())), entry)
+                data.peek_entry(key).map_or(Ok(Digest::default()), |entry| {
+                    entry.with_loaded(|entry| of(ValueDigest::new(kind(entry.kind())), entry))
                 })
             })
-            .collect()
-    });
+            .collect::<Result<Vec<_>, _>>()
+    })?;
     call.w.reply.array(digests.len());
     for digest in digests {
         call.w.reply.simple(&digest.to_string());
@@ -40,7 +41,7 @@ pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 /// Returns the digest of all data. Locks one shard at a time, unless called inside a transaction.
-fn dataset(locked: &mut Locked<'_>) -> Digest {
+fn dataset(locked: &mut Locked<'_>) -> Result<Digest, ColdError> {
     let mut sum = DatasetDigest::default();
     for db in 0..locked.keyspace().databases() {
         let mut open = false;
@@ -52,11 +53,11 @@ fn dataset(locked: &mut Locked<'_>) -> Digest {
                     open = true;
                 }
                 let start = ValueDigest::with_key(entry.key(), kind(entry.kind()));
-                sum.entry(&of(start, entry));
+                sum.entry(&entry.with_loaded(|entry| of(start, entry))?);
             }
         }
     }
-    sum.finish()
+    Ok(sum.finish())
 }
 
 fn kind(kind: Kind) -> DigestType {
@@ -92,6 +93,7 @@ fn of(mut digest: ValueDigest, entry: &Entry) -> Digest {
         ValueRef::Zset(zset) => zset
             .iter()
             .for_each(|(member, score)| member.with_bytes(|bytes| digest.scored(bytes, score))),
+        ValueRef::Cold(cold) => cold.unexpected(),
         ValueRef::Extension(value) => value.digest(&mut digest),
         ValueRef::Stream(stream) => stream.iter().for_each(|entry| {
             digest.stream_id(entry.id.ms, entry.id.seq);

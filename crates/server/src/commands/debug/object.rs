@@ -26,7 +26,7 @@ fn with_entry<R>(
         let mut data = execute::data_to_read(w, locked, db);
         match data.peek_entry(args.get(2)) {
             None => Err(CmdError::NoSuchKey.into()),
-            Some(entry) => f(entry, access_ms),
+            Some(entry) => entry.with_loaded(|entry| f(entry, access_ms))?,
         }
     })
 }
@@ -99,7 +99,7 @@ fn pack_of(value: ValueRef<'_>) -> Option<&Listpack> {
         ValueRef::Set(set) => set.as_listpack(),
         ValueRef::Hash(hash) => hash.as_listpack(),
         ValueRef::Zset(zset) => zset.as_listpack(),
-        ValueRef::Stream(_) | ValueRef::Extension(_) => None,
+        ValueRef::Stream(_) | ValueRef::Extension(_) | ValueRef::Cold(_) => None,
     }
 }
 
@@ -159,6 +159,7 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
             None => items(zset.len(), zset.iter().map(|(m, _)| m.with_bytes(text) + 8).sum()),
         },
         ValueRef::Stream(stream) => stream_length(stream),
+        ValueRef::Cold(cold) => cold.unexpected(),
         ValueRef::Extension(_) => {
             let mut writer = holdfast_rdb::write::RdbWriter::new(Vec::new(), false);
             holdfast_rdb::write_value(&mut writer, value, RdbFormat::of(value, Dialect::Redis))

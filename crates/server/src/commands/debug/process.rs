@@ -50,15 +50,16 @@ pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRe
     call.ok()
 }
 
-/// Handles DEBUG REPLICATE. Does nothing on a replica, as in Redis 7.0.15.
+/// Handles DEBUG REPLICATE. Fails on a replica, whose log must stay identical to that of its primary.
 pub(super) fn replicate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let words: Vec<&[u8]> = args.from(2).collect();
     let mut command = Vec::new();
     encode_command(&mut command, &words);
     let server = call.server;
-    if server.replication.append_control(&command).is_some() {
-        server.engine.log.notify();
-    }
+    server.replication.append_control(&command).ok_or_else(|| {
+        ServerError::new("ERR DEBUG REPLICATE needs a primary that is not failing over or shutting down")
+    })?;
+    server.engine.log.notify();
     call.ok()
 }
 

@@ -4,7 +4,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_engine::execute;
 use holdfast_storage::encoding::entry::Entry;
-use holdfast_storage::value::ValueRef;
 
 use super::DONE;
 use crate::commands::{Call, ServerError, ServerResult};
@@ -75,25 +74,12 @@ pub(super) fn of_value(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
     let len = call.with_key(args.get(2), |locked, w| {
         let mut data = execute::data_to_read(w, locked, db);
         let value = data.peek(args.get(2)).ok_or(CmdError::NoSuchKey)?;
-        let len = match value {
-            ValueRef::Set(set) if value.encoding() == "hashtable" => set.len(),
-            ValueRef::Hash(hash) if value.encoding() == "hashtable" => hash.len(),
-            ValueRef::Zset(zset) if value.encoding() == "skiplist" => zset.len(),
-            ValueRef::Int(_)
-            | ValueRef::Str { .. }
-            | ValueRef::Heap(_)
-            | ValueRef::List(_)
-            | ValueRef::Set(_)
-            | ValueRef::Hash(_)
-            | ValueRef::Zset(_)
-            | ValueRef::Stream(_)
-            | ValueRef::Extension(_) => {
-                return Err(CmdError::msg(
-                    "ERR The value stored at the specified key is not represented using an hash table",
-                ));
-            }
-        };
-        Ok(len)
+        match value.encoding() {
+            "hashtable" | "skiplist" => Ok(value.length()),
+            _ => Err(CmdError::msg(
+                "ERR The value stored at the specified key is not represented using an hash table",
+            )),
+        }
     })?;
     call.w.reply.verbatim("txt", table_text(0, len).as_bytes());
     DONE

@@ -75,7 +75,8 @@ const RESTORE: ServerCommand = ServerCommand {
 
 fn dump(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
-    let mut out = RdbWriter::new(Vec::new(), server.engine.config.rdbcompression());
+    let compress = server.engine.config.rdbcompression().compresses_strings();
+    let mut out = RdbWriter::new(Vec::new(), compress);
     for library in server.engine.scripts.libraries.get().iter() {
         out.byte(OPCODE_FUNCTION)
             .and_then(|()| out.string(&library.code))

@@ -9,6 +9,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::client::Message;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
@@ -68,7 +69,11 @@ impl Connection {
             Waiting::Keys { waiter, timer } => {
                 if waiter.is_done() {
                     // Another thread has served the blocked command and put the reply in this client's mailbox.
+                    let refused = waiter.is_refused().then(|| Arc::clone(waiter));
                     self.take_mail();
+                    if let Some(waiter) = refused {
+                        self.reroute(&waiter, cx);
+                    }
                     self.waiting = Waiting::Nothing;
                     cx.waker().wake_by_ref();
                     return true;
@@ -77,10 +82,15 @@ impl Connection {
                     let waiter = Arc::clone(waiter);
                     if blocking::time_out(&self.session.engine, &waiter) {
                         let reply = blocking::timeout_reply(&waiter);
-                        self.out.buffer().extend_from_slice(&reply);
+                        self.session
+                            .client
+                            .write_message(self.out.buffer(), Message::Reply, &reply);
                         self.hold(false);
                     } else {
                         self.take_mail();
+                        if waiter.is_refused() {
+                            self.reroute(&waiter, cx);
+                        }
                     }
                     self.waiting = Waiting::Nothing;
                     cx.waker().wake_by_ref();
@@ -88,6 +98,10 @@ impl Connection {
                 }
                 false
             }
+            Waiting::Retry {
+                reason: WaitReason::Relay,
+                ..
+            } => !self.session.relay_status().is_stalled && self.retry(false, cx),
             Waiting::Retry { reason, timer } => {
                 let has_timed_out = has_expired(timer, cx);
                 (has_timed_out || *reason == WaitReason::Eviction || self.session.poll_retry(cx))
@@ -96,7 +110,7 @@ impl Connection {
         }
     }
 
-    /// Runs the waiting command again. Returns `false` if the connection still has to wait.
+    /// Runs the waiting command again. Returns `false` if the connection still has to wait, or is closing.
     #[cold]
     fn retry(&mut self, has_timed_out: bool, cx: &mut Context<'_>) -> bool {
         self.waiting = Waiting::Nothing;
@@ -114,7 +128,7 @@ impl Connection {
         } else {
             cx.waker().wake_by_ref();
         }
-        matches!(self.waiting, Waiting::Nothing)
+        matches!(self.waiting, Waiting::Nothing) && !self.closing
     }
 }
 

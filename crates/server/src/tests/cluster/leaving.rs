@@ -149,6 +149,7 @@ fn blocked_client_is_not_served_during_slot_handoff() {
     let caller = Caller {
         db: 0,
         may_block: false,
+        may_wait_for_disk: false,
         no_touch: false,
         known: &[],
     };

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked, lock_for, step_aside_if_saturated};
+use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked, step_aside_if_saturated};
 use crate::keyspace::{Keyspace, Shard};
 
 /// The part of a shard that stays available during a slow command. It holds all keys except those that the slow command
@@ -36,6 +36,11 @@ impl Keyspace {
     pub fn narrowing(&self, shard: u16) -> Option<u32> {
         Some(self.remainders[usize::from(shard)].generation.load(Relaxed))
             .filter(|generation| generation % 2 == 1)
+    }
+
+    /// Locks a shard for a step of background work. Returns `None` if a slow command has the shard.
+    pub fn lock_unless_slow(&self, shard: u16) -> Option<Locked<'_>> {
+        self.narrowing(shard).is_none().then(|| self.lock_for_step(shard))
     }
 
     /// Returns whether a slow command is using one of `keys`, or `None` if another thread has locked the shard's
@@ -64,7 +69,7 @@ impl Keyspace {
         step_aside_if_saturated(self.mutexes(shards));
         self.lock_each(shards, |shard| {
             self.lock_remainder(shard, keys)
-                .or_else(|| lock_for(&self.shards[usize::from(shard)].0, GIVE_UP_CHECK_INTERVAL))
+                .or_else(|| self.wait_briefly(shard.into()))
                 .or_else(|| self.lock_remainder(shard, keys))
         })
     }

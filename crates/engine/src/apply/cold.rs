@@ -1,0 +1,77 @@
+//! Lets an [`Applier`] wait for room and for values on disk while it holds no lock.
+//!
+//! Must not know: where the commands come from.
+
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use holdfast_commands::spec::LogRole;
+use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame};
+use holdfast_storage::cold::{ColdError, ColdRead};
+use holdfast_storage::keyspace::ShardSet;
+
+use super::{Applier, find};
+use crate::cold::command::{needed_keys, queued, start_reads};
+use crate::locking::{add_shards_of_queue, shards_of};
+use crate::registry::CommandEntry;
+
+/// The number of later commands whose values are read together with those of the current one.
+const READ_AHEAD_COMMANDS: usize = 128;
+/// The interval at which a wait checks whether the applier has been stopped.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Applier {
+    /// Waits until memory is within `maxmemory`, and until the values that a command needs have been read. Returns those
+    /// reads. A timeout does not end the wait, because a logged command must not fail.
+    pub(super) fn wait_for_disk(
+        &mut self,
+        entry: &'static CommandEntry,
+        frame: Frame<'_>,
+        upcoming: &[u8],
+    ) -> Vec<Arc<dyn ColdRead>> {
+        let (engine, db) = (self.w.engine_handle(), self.session.db);
+        while engine.must_wait_for_cooling(&mut self.w) && !self.must_stop_waiting() {
+            engine.cold.wait_for_room(STOP_CHECK_INTERVAL);
+        }
+        let keyspace = &engine.keyspace;
+        let reads = match &self.queue {
+            Some(queue) if entry.spec.log_role == LogRole::Exec => {
+                let locked = keyspace.lock(&add_shards_of_queue(keyspace, &queue.commands, ShardSet::none()));
+                start_reads(&engine, db, queued(&queue.commands), &locked, usize::MAX)
+            }
+            None if !needed_keys(&engine, db, entry, &frame).is_empty() => {
+                let locked = keyspace.lock(&shards_of(keyspace, entry, &frame));
+                start_reads(&engine, db, [(entry, frame)].into_iter(), &locked, usize::MAX)
+            }
+            Some(_) | None => Ok(Vec::new()),
+        };
+        let reads = reads.unwrap_or_default();
+        if reads.iter().all(|read| {
+            read.poll_finished(&mut Context::from_waker(Waker::noop()))
+                .is_ready()
+        }) {
+            return reads;
+        }
+        let _shared_with_the_new_reads = self.session.reads.keep(reads.clone());
+        let (mut decoder, mut scratch) = (CommandDecoder::default(), DecodeScratch::default());
+        let limits = DecodeLimits {
+            authenticated: true,
+            ..self.w.settings.decode_limits
+        };
+        let count = decoder.batch(upcoming, &mut scratch, &limits, READ_AHEAD_COMMANDS);
+        let frames = scratch.frames(upcoming).take(count);
+        let later = frames.filter_map(|(frame, _)| Some((find(&frame).ok()?, frame)));
+        self.session.reads.read_ahead(&engine, db, later);
+        for read in &reads {
+            while read.wait() == Err(ColdError::Timeout) && !self.must_stop_waiting() {
+                std::thread::sleep(STOP_CHECK_INTERVAL);
+            }
+        }
+        reads
+    }
+
+    fn must_stop_waiting(&self) -> bool {
+        self.is_stopped() || self.w.engine.shutdown.is_cancelled()
+    }
+}

@@ -1,0 +1,282 @@
+//! A client of the standalone port, on the node that it is connected to.
+//!
+//! ```text
+//! intercept  runs a command here, or turns it into requests       queue      the unanswered requests, in order
+//! sending    sends requests to guests, and keeps guests current   receiving  handles what the guests send
+//! ```
+//!
+//! A command runs here only while the queue is empty. A request in the queue always runs in a guest, even if this node
+//! turns out to own its keys.
+//!
+//! Must not know: the client's socket.
+
+mod intercept;
+mod queue;
+mod receiving;
+mod sending;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use holdfast_acl::User;
+use holdfast_base_notify::{Notifier, Subscription};
+use holdfast_cluster_state::{NodeGroupId, NodeId};
+use holdfast_engine::blocking::Waiter;
+use holdfast_engine::client::flag;
+use holdfast_engine::session::relay::{Relay, RelayProgress, RelayStatus};
+use holdfast_engine::session::{Interruption, Plan, Session};
+use holdfast_engine::worker::Worker;
+use holdfast_resp::ReplyMark;
+use tokio::time::Sleep;
+
+use crate::mux::Channel;
+use crate::wire::RequestHeader;
+use crate::{Forwarding, ForwardingStats};
+use queue::{Queue, SentRequests};
+
+/// The delay before a request is sent again doubles up to this limit.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Interval between attempts to open a guest for a client that needs events.
+const EVENTS_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The requests of a client that has closed its connection are dropped if they cannot be sent within this time. A late
+/// BRPOP would take an element that nobody receives.
+const CLOSED_CLIENT_GRACE: Duration = Duration::from_millis(250);
+
+/// The relay of a client.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    forwarding: Arc<Forwarding>,
+    /// The index of the event loop that serves the client.
+    lane: usize,
+    queue: Queue,
+    guests: Vec<RemoteGuest>,
+    /// The id of the newest guest.
+    last_guest: GuestId,
+    /// The client's profile as a control message, and the permissions in it. `None` until a guest needs it.
+    profile: Option<(Vec<u8>, Arc<User>)>,
+    /// See [`crate::profile::Login::version`].
+    login_version: u64,
+    /// The value of `Forwarding::home_version` when the client last looked for the owner of slot 0. It is 0 if the client
+    /// has to look again.
+    home_version: u64,
+    /// The guest that watches keys for the client.
+    watcher: Option<GuestId>,
+    /// Which command may run next.
+    pace: Pace,
+    /// `Some` while requests cannot be sent.
+    outage: Option<Outage>,
+    /// `Some` while the client needs events from all primaries.
+    listening: Option<Listening>,
+    /// Counts that have not been added to the node's statistics yet.
+    stats: ForwardingStats,
+}
+
+/// Identifies one of a client's guests. An id is not used again.
+type GuestId = u64;
+
+/// The entry node's end of a guest.
+#[derive(Debug)]
+struct RemoteGuest {
+    id: GuestId,
+    node: NodeId,
+    group: NodeGroupId,
+    channel: Channel,
+    /// True if the guest sends its node's events. That is the case on every primary but this node.
+    has_events: bool,
+    /// The header that the guest assumes for the next request.
+    header: RequestHeader,
+    /// True if the guest has refused a request, and skips requests until it is told to resume.
+    is_skipping: bool,
+    sent: SentRequests,
+    output: Buffer,
+    input: Buffer,
+    /// The bytes that are still to come of a reply that is passed on in pieces.
+    streamed_bytes: usize,
+}
+
+/// Bytes that are consumed from the front.
+#[derive(Debug, Default)]
+struct Buffer {
+    bytes: Vec<u8>,
+    start: usize,
+}
+
+/// Which command of the client may run next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pace {
+    Any,
+    /// None until the queue has room again.
+    Full,
+    /// None until the queue is empty.
+    Draining,
+    /// Like `Draining`. The client also gets no messages, because the confirmation of a subscription must precede them.
+    Syncing,
+}
+
+/// A period in which no node has served the client's next request.
+#[derive(Debug)]
+struct Outage {
+    since: Instant,
+    /// Ends when the request is sent again.
+    delay: Option<Pin<Box<Sleep>>>,
+    next_delay: Duration,
+}
+
+/// The state of a client with subscriptions, tracking or MONITOR.
+#[derive(Debug)]
+struct Listening {
+    views: Subscription<Arc<Notifier>>,
+    /// The index of the view under which the client began to listen.
+    first_index: u64,
+    /// Ends when the missing guests are opened again.
+    retry: Option<Pin<Box<Sleep>>>,
+    /// True once the client may have missed events. Each new guest then invalidates the client's cache.
+    has_gap: bool,
+}
+
+impl Entry {
+    pub(crate) fn new(forwarding: Arc<Forwarding>, lane: usize) -> Self {
+        Self {
+            forwarding,
+            lane,
+            queue: Queue::default(),
+            guests: Vec::new(),
+            last_guest: 0,
+            profile: None,
+            login_version: 0,
+            home_version: 0,
+            watcher: None,
+            pace: Pace::Any,
+            outage: None,
+            listening: None,
+            stats: ForwardingStats::default(),
+        }
+    }
+
+    /// Updates what other threads know about the client.
+    fn publish(&mut self, session: &Session, progress: RelayProgress) {
+        let client = &session.client;
+        if client.has_flag(flag::FORWARDING) == self.queue.is_empty() {
+            client.set_flag(flag::FORWARDING, !self.queue.is_empty());
+        }
+        let buffers = self.guests.iter().map(|guest| {
+            // Input piles up in the channels only while the client does not read.
+            let unread = if progress == RelayProgress::Full {
+                guest.channel.unread_bytes()
+            } else {
+                0
+            };
+            guest.output.bytes.capacity() + guest.input.bytes.capacity() + unread
+        });
+        client
+            .relay_mem
+            .store(self.queue.bytes() + buffers.sum::<usize>(), Ordering::Relaxed);
+        self.forwarding.count(self.lane, &mut self.stats);
+    }
+}
+
+impl Relay for Entry {
+    fn execute(&mut self, session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        self.intercept(session, plan, w)
+    }
+
+    fn reroute(&mut self, session: &mut Session, waiter: &Waiter, _: &mut Worker) {
+        self.forward_blocked(session, waiter);
+    }
+
+    fn keep_order(&mut self, w: &mut Worker, start: ReplyMark) {
+        if !self.queue.is_empty() && w.reply.len() > start.position() {
+            let reply = w
+                .reply
+                .slices(start.position()..w.reply.len())
+                .collect::<Vec<_>>()
+                .concat();
+            w.reply.truncate_to(start);
+            self.queue.push_reply(reply);
+        }
+    }
+
+    fn poll(
+        &mut self,
+        session: &mut Session,
+        w: &mut Worker,
+        cx: &mut Context<'_>,
+        out: &mut Vec<u8>,
+        room: usize,
+    ) -> RelayProgress {
+        let is_new_target = |entry: &Self, session: &Session| {
+            entry.listening.is_none() && session.client.has_flag(flag::TRACKING_TARGET)
+        };
+        if self.queue.is_empty()
+            && self.guests.is_empty()
+            && self.home_version == self.forwarding.home_version.load(Ordering::Relaxed)
+            && self.listening.is_none()
+            && !is_new_target(self, session)
+        {
+            return RelayProgress::Idle;
+        }
+        let limit = out.len() + room;
+        let progress = loop {
+            if is_new_target(self, session) {
+                self.follow_listening(session, crate::local::view(w));
+            }
+            self.follow_rules(session);
+            self.follow_home(session, w);
+            self.follow_primaries(session, w, cx);
+            self.send(session, w, cx);
+            match self.receive(session, w, cx, out, limit) {
+                Some(progress) => break progress,
+                None => continue,
+            }
+        };
+        if progress == RelayProgress::Closed {
+            // The replies that are left would follow a gap.
+            (self.queue, self.guests, self.listening) = (Queue::default(), Vec::new(), None);
+        }
+        if self.queue.is_empty() {
+            (self.pace, self.outage) = (Pace::Any, None);
+        } else if self.pace == Pace::Full && self.queue.is_half_empty() {
+            self.pace = Pace::Any;
+        }
+        self.publish(session, progress);
+        progress
+    }
+
+    fn status(&self) -> RelayStatus {
+        let is_stuck = |head: &queue::Request| {
+            let outage = self
+                .outage
+                .as_ref()
+                .filter(|_| head.stage == queue::Stage::Unsent);
+            outage.is_some_and(|outage| head.sent_at.unwrap_or(outage.since).elapsed() > CLOSED_CLIENT_GRACE)
+        };
+        RelayStatus {
+            owes_replies: self
+                .queue
+                .head()
+                .is_some_and(|head| head.blocked_since_ms.is_none() && !is_stuck(head)),
+            holds_mail: self.pace == Pace::Syncing
+                || self.guests.iter().any(|guest| guest.streamed_bytes > 0),
+            is_stalled: self.pace != Pace::Any,
+        }
+    }
+}
+
+impl Buffer {
+    fn unread(&self) -> &[u8] {
+        &self.bytes[self.start..]
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.start += bytes;
+        if self.start == self.bytes.len() && self.bytes.capacity() > crate::mux::MAX_KEPT_BUFFER_BYTES {
+            *self = Self::default();
+        } else if self.start >= self.bytes.len() / 2 {
+            self.bytes.drain(..std::mem::take(&mut self.start));
+        }
+    }
+}

@@ -1,0 +1,487 @@
+//! Takes a client's commands. Runs those that this node can run now, and turns the others into requests.
+//!
+//! Must not know: links, how requests are sent.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use holdfast_base_notify::Subscription;
+use holdfast_cluster_state::state::View;
+use holdfast_commands::spec::{CommandGroup, Flags};
+use holdfast_engine::blocking::Waiter;
+use holdfast_engine::client::flag;
+use holdfast_engine::observe::runs_script;
+use holdfast_engine::registry::{CommandEntry, KeyPlan};
+use holdfast_engine::routing::route::Redirect;
+use holdfast_engine::session::relay::Relay;
+use holdfast_engine::session::{ChannelKind, Flow, Interruption, Plan, Session};
+use holdfast_engine::tracking;
+use holdfast_engine::wait::WaitReason;
+use holdfast_engine::worker::Worker;
+use holdfast_resp::{Frame, OwnedFrame};
+
+use super::queue::{Destination, NO_GUEST, Part, Request};
+use super::{Entry, Listening, Pace};
+use crate::merge::Merge;
+use crate::placement::{self, HOME_SLOT, Placement};
+use crate::wire::{self, Control, RequestOptions};
+use crate::{guest, local};
+
+const NEEDS_ALL_NODES: &str =
+    "EXECABORT A transaction cannot contain a command for all nodes, such as CONFIG SET";
+const NEEDS_ONE_SHARD: &str = "CROSSSLOT A transaction cannot contain a command that uses all slots";
+
+impl Entry {
+    #[inline]
+    pub(super) fn intercept(
+        &mut self,
+        session: &mut Session,
+        plan: &Plan<'_>,
+        w: &mut Worker,
+    ) -> Interruption {
+        // This is the common case on a primary.
+        if let (Some(entry), [key]) = (plan.found, plan.keys)
+            && matches!(entry.keys, KeyPlan::One(_))
+            && self.queue.is_empty()
+            && session.multi.is_none()
+            && local::view(w).may_serve(key.hash.slot)
+            && let Ok(flow) = local::run(session, plan, w)
+        {
+            return flow;
+        }
+        self.intercept_any(session, plan, w)
+    }
+
+    #[inline(never)]
+    fn intercept_any(&mut self, session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        if self.pace != Pace::Any {
+            return self.stall(self.pace);
+        }
+        if self.queue.is_full() {
+            return self.stall(Pace::Full);
+        }
+        let start = w.reply.mark();
+        let Some(entry) = plan.found else {
+            return self.run_at_once(session, plan, w);
+        };
+        let is_exec = entry.is(Flags::RUNS_QUEUE);
+        let is_queued = session.multi.is_some() && !entry.is(Flags::NOT_QUEUED);
+        let is_misplaced = match &mut session.multi {
+            Some(multi) if multi.aborted => {
+                multi.queue.clear(); // the state of this node must not change EXEC's error
+                true
+            }
+            Some(_) => !is_exec,
+            None => is_exec,
+        };
+        let is_local_ping = entry.is(Flags::ALLOW_SUBSCRIBED) && session.subscriptions() > 0;
+        if is_queued {
+            // A primary reports errors such as OOM at once, like a standalone server.
+            let may_check_all =
+                self.queue.is_empty() && local::view(w).has_one_owner() && local::is_serving(w);
+            if may_check_all && let Ok(flow) = local::run(session, plan, w) {
+                return flow;
+            }
+        } else if entry.is(Flags::PREFIX) {
+            return self.run_at_once(session, plan, w);
+        } else if is_misplaced || is_local_ping || Placement::of(entry) == Placement::Entry {
+            return self.run_in_turn(session, entry, plan, w);
+        }
+        let slot = if is_queued {
+            Ok(None)
+        } else {
+            slot_of(session, entry, plan, w)
+        };
+        if let Ok(slot) = slot
+            && !is_queued
+            && self.is_local(session, entry, slot, w)
+        {
+            if !self.queue.is_empty() {
+                return self.stall(Pace::Draining);
+            }
+            if let Ok(flow) = local::run(session, plan, w) {
+                if !session.watching.keys.is_empty() {
+                    session.watching.slot = session.watching.slot.or(slot);
+                }
+                return flow;
+            }
+        }
+        let is_admitted = session.admit_relayed(entry, plan.frame, w);
+        if is_admitted && let Err(error) = &slot {
+            if is_exec {
+                session.discard();
+            }
+            session.reject(w, error);
+        }
+        let caching = session.tracks && session.client.has_flag(flag::TRACKING_CACHING);
+        let request = slot
+            .ok()
+            .filter(|_| is_admitted)
+            .map(|slot| self.request(session, entry, plan, slot, w));
+        let is_muted = session.finish_relayed(entry, start, w);
+        self.keep_order(w, start);
+        if let Some(mut request) = request {
+            (request.is_muted, request.options.caching) = (is_muted, caching);
+            self.push(entry, request, local::view(w));
+        }
+        self.follow_unwatch(session);
+        None
+    }
+
+    /// Makes the connection run the command again when `pace` allows it.
+    fn stall(&mut self, pace: Pace) -> Interruption {
+        self.pace = pace;
+        Flow::Wait(WaitReason::Relay.until_woken()).into_interruption()
+    }
+
+    /// Returns `true` if the command is to run on this node, without a guest.
+    fn is_local(&self, session: &Session, entry: &CommandEntry, slot: Option<u16>, w: &mut Worker) -> bool {
+        let view = local::view(w);
+        let is_only_node = match Placement::of(entry) {
+            Placement::Entry | Placement::Owner | Placement::Scan => true,
+            Placement::Primaries(_) => view.groups_with_keys().len() == 1,
+            Placement::Nodes => view.state.nodes.len() == 1,
+        };
+        let is_mine = is_only_node && view.may_serve(slot.unwrap_or(HOME_SLOT));
+        let needs_watcher = self.watcher.is_some() && entry.spec.group == CommandGroup::Transactions;
+        let would_overlap = !self.queue.is_empty() && may_overlap(session, entry);
+        // Admission checks the lease only for commands with keys.
+        is_mine && !needs_watcher && !would_overlap && (!entry.spec.keys.is_empty() || local::is_serving(w))
+    }
+
+    /// Runs a command that does not depend on the requests in the queue.
+    fn run_at_once(&mut self, session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        let start = w.reply.mark();
+        let flow = run_anywhere(session, plan, w);
+        self.keep_order(w, start);
+        flow
+    }
+
+    /// Runs a command on this node after all earlier ones. If it changes the connection, its reply waits until the
+    /// guests know that.
+    fn run_in_turn(
+        &mut self,
+        session: &mut Session,
+        entry: &CommandEntry,
+        plan: &Plan<'_>,
+        w: &mut Worker,
+    ) -> Interruption {
+        if !self.queue.is_empty() {
+            return self.stall(Pace::Draining);
+        }
+        let (start, subscriptions) = (w.reply.mark(), session.subscriptions());
+        let flow = run_anywhere(session, plan, w);
+        self.follow_unwatch(session);
+        if entry.is(Flags::SETS_CONNECTION) && flow.is_none() {
+            let has_new_subscriptions = session.subscriptions() != subscriptions;
+            if has_new_subscriptions {
+                self.copy_subscriptions(session, entry.is(Flags::PUBSUB).then_some(plan.frame));
+            }
+            if self.copy_profile(session) || has_new_subscriptions {
+                self.sync(session, entry, local::view(w));
+                self.keep_order(w, start);
+            }
+        }
+        flow
+    }
+
+    /// Runs the commands of a forwarded transaction that change the connection.
+    pub(super) fn apply_settings(&mut self, session: &mut Session, settings: &[OwnedFrame], w: &mut Worker) {
+        w.begin_batch();
+        for frame in settings.iter().filter_map(OwnedFrame::frame) {
+            session.execute(frame, w);
+        }
+        w.reply.clear();
+        w.end_batch();
+        // The guest has run them too, but not always with the same result.
+        self.profile = None;
+        self.copy_profile(session);
+        self.copy_subscriptions(session, None);
+        self.follow_listening(session, local::view(w));
+    }
+
+    /// Tells the guests whether the client is subscribed to the arguments of `command`, or else all its subscriptions.
+    fn copy_subscriptions(&mut self, session: &Session, command: Option<&Frame<'_>>) {
+        let mut messages = Vec::new();
+        match command.filter(|command| command.len() > 1) {
+            Some(command) => command
+                .iter_from(1)
+                .for_each(|name| write_subscription(session, name, &mut messages)),
+            None => {
+                Control::UnsubscribeAll.write(&mut messages);
+                write_subscriptions(session, &mut messages);
+            }
+        }
+        for guest in self.guests.iter_mut().filter(|guest| guest.has_events) {
+            guest.output.bytes.extend_from_slice(&messages);
+        }
+    }
+
+    /// Adds requests that wait until the client's settings are in effect on every node that needs them.
+    fn sync(&mut self, session: &Session, cause: &CommandEntry, view: &View) {
+        self.follow_listening(session, view);
+        if session.needs_auth() || !view.state.supports(holdfast_cluster_state::Feature::Forwarding) {
+            return;
+        }
+        let groups = view.groups_with_keys();
+        let groups = &groups[..if self.listening.is_some() {
+            groups.len()
+        } else {
+            groups.len().min(1)
+        }];
+        let primaries = groups
+            .iter()
+            .filter_map(|id| view.state.node_groups.get(id))
+            .map(|group| group.primary);
+        let mut command = Vec::new();
+        Control::Sync(cause.spec.name).write(&mut command);
+        for node in primaries.filter(|node| *node != view.me) {
+            self.pace = Pace::Syncing;
+            self.queue.push(Request {
+                command: command.clone(),
+                destination: Destination::Optional(node),
+                may_overlap: true,
+                ..Request::default()
+            });
+        }
+    }
+
+    /// Starts or stops following the primaries, depending on whether the client needs their events.
+    pub(super) fn follow_listening(&mut self, session: &Session, view: &View) {
+        let is_target = session.client.has_flag(flag::TRACKING_TARGET);
+        if session.tracks {
+            tracking::note_target(&session.engine.clients, &session.client);
+        }
+        if session.subscriptions() == 0 && !session.tracks && !session.is_monitor && !is_target {
+            self.listening = None;
+        } else if self.listening.is_none() {
+            session.client.set_flag(flag::NO_LOCAL_EVENTS, !view.is_primary());
+            self.listening = Some(Listening {
+                views: Subscription::new(Arc::clone(&self.forwarding.cluster.view_changed)),
+                first_index: view.state.index,
+                retry: None,
+                has_gap: is_target,
+            });
+        }
+    }
+
+    /// Tells the guest that watches keys if a command on this node has ended the watch.
+    fn follow_unwatch(&mut self, session: &Session) {
+        if session.watching.slot.is_none()
+            && let Some(watcher) = self.watcher.take()
+        {
+            self.unwatch(watcher);
+        }
+    }
+
+    /// Creates the request for an admitted command. For EXEC, it takes over the session's transaction.
+    fn request(
+        &mut self,
+        session: &mut Session,
+        entry: &CommandEntry,
+        plan: &Plan<'_>,
+        slot: Option<u16>,
+        w: &Worker,
+    ) -> Request {
+        let mut request = Request {
+            destination: Destination::Slot(slot.unwrap_or(HOME_SLOT)),
+            is_repeatable: true,
+            may_overlap: may_overlap(session, entry),
+            not_before_ms: w.steady_ms - 1,
+            ..Request::default()
+        };
+        for sha in guest::digests(session, plan) {
+            request.rare().digests.push(sha);
+        }
+        if let Some(multi) = session.multi.take() {
+            for (entry, owned) in multi.queue {
+                let Some(frame) = owned.frame() else { continue };
+                add_command(&mut request, entry, &frame);
+                request.queued += 1;
+                // MONITOR and SSUBSCRIBE fail in a transaction.
+                let fails = entry.is(Flags::ADMIN)
+                    || (entry.is(Flags::SHARDED_PUBSUB) && !entry.is(Flags::CHANGES_DELIVERY));
+                if entry.is(Flags::SETS_CONNECTION) && !fails {
+                    request.rare().settings.push(owned);
+                    self.pace = Pace::Draining;
+                }
+            }
+            if session.watching.slot.is_some() {
+                let is_watched_here = !session.watching.keys.is_empty();
+                request.rare().watcher = Some(self.watcher.take_if(|_| !is_watched_here).unwrap_or(NO_GUEST));
+            }
+            session.discard();
+        } else if entry.spec.group == CommandGroup::Transactions {
+            // This is WATCH. The next command waits, because it has to know which guest watches.
+            session.watching.slot = session.watching.slot.or(slot);
+            (request.rare().watches, self.pace) = (true, Pace::Draining);
+        }
+        add_command(&mut request, entry, plan.frame);
+        request
+    }
+
+    /// Adds a request to the queue, as one part for each node that runs it.
+    fn push(&mut self, entry: &CommandEntry, request: Request, view: &View) {
+        let groups = || {
+            view.groups_with_keys()
+                .iter()
+                .map(|group| Destination::Group(*group))
+        };
+        let (destinations, merge): (Vec<_>, _) = match Placement::of(entry) {
+            Placement::Primaries(merge) if groups().len() > 1 => (groups().collect(), merge),
+            Placement::Nodes if groups().len() > 0 => {
+                let serves = |node| {
+                    view.state.node_group_of(node).is_some_and(|group| {
+                        group.primary == node && view.groups_with_keys().contains(&group.id)
+                    })
+                };
+                let plane = self.forwarding.cluster.plane();
+                let others = view.state.nodes.keys().copied();
+                let others =
+                    others.filter(|node| !serves(*node) && (*node == view.me || !plane.peer(*node).failed));
+                (
+                    groups().chain(others.map(Destination::Optional)).collect(),
+                    Merge::AllSucceeded,
+                )
+            }
+            Placement::Entry
+            | Placement::Owner
+            | Placement::Scan
+            | Placement::Primaries(_)
+            | Placement::Nodes => {
+                return self.queue.push(request);
+            }
+        };
+        for (at, destination) in destinations.iter().enumerate() {
+            let mut part = Request {
+                command: request.command.clone(),
+                destination: *destination,
+                options: RequestOptions {
+                    any_role: matches!(destination, Destination::Optional(_)),
+                    ..request.options
+                },
+                output: Vec::new(),
+                rare: None,
+                ..request
+            };
+            let merge = Some(merge).filter(|_| at + 1 == destinations.len());
+            part.rare().part = Some(Part {
+                is_first: at == 0,
+                merge,
+                reply: Vec::new(),
+            });
+            self.queue.push(part);
+        }
+    }
+
+    /// Adds a command that was blocked on this node, which no longer serves its keys.
+    pub(super) fn forward_blocked(&mut self, session: &Session, waiter: &Waiter) {
+        let Some(frame) = waiter.frame.frame() else { return };
+        let mut command = Vec::new();
+        wire::write_command(&mut command, &frame);
+        self.queue.push(Request {
+            command,
+            destination: Destination::Slot(placement::first_slot(waiter.entry, &frame).unwrap_or(HOME_SLOT)),
+            may_write: waiter.entry.may_replicate(),
+            is_repeatable: true,
+            is_muted: waiter.muted,
+            not_before_ms: session.engine.steady_ms() - 1,
+            blocked_since_ms: Some(session.client.last_active_ms.load(Ordering::Relaxed)),
+            ..Request::default()
+        });
+    }
+}
+
+/// Runs a command that needs no particular node. The exception is a command of the cluster port that has keys.
+fn run_anywhere(session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+    local::run(session, plan, w).unwrap_or_else(|_| {
+        session
+            .reject(w, "ERR This instance has cluster support disabled")
+            .into_interruption()
+    })
+}
+
+/// Returns the slot that decides where a command runs. For EXEC, that is the slot of the transaction.
+///
+/// # Errors
+/// Returns the error reply for a transaction that needs several nodes. Counts the requests that would fail with several
+/// shards, unless their owner can tell that from their keys.
+fn slot_of(
+    session: &Session,
+    entry: &CommandEntry,
+    plan: &Plan<'_>,
+    w: &mut Worker,
+) -> Result<Option<u16>, String> {
+    let mut use_several_slots = |error: String| {
+        if !session.may_cross_slots(local::view(w)) {
+            return Err(error);
+        }
+        w.counters.cross_slot += 1;
+        Ok(())
+    };
+    let slot = match (&session.multi, plan.keys) {
+        (None, [key]) if matches!(entry.keys, KeyPlan::One(_)) => Some(key.hash.slot),
+        (None, _) => {
+            if entry.uses_all_keys() && entry.may_replicate() && Placement::of(entry) == Placement::Owner {
+                // This is SWAPDB, whose handler has an error of its own.
+                let _refused = use_several_slots(String::new());
+            }
+            placement::first_slot(entry, plan.frame)
+        }
+        (Some(multi), _) => {
+            let changes_nodes =
+                |entry: &CommandEntry| entry.is(Flags::ADMIN) && Placement::of(entry) == Placement::Nodes;
+            if multi.queue.iter().any(|(entry, _)| changes_nodes(entry)) {
+                return Err(NEEDS_ALL_NODES.to_owned());
+            }
+            if multi.queue.iter().any(|(entry, _)| entry.uses_all_keys()) {
+                use_several_slots(NEEDS_ONE_SHARD.to_owned())?;
+            }
+            multi
+                .queue
+                .iter()
+                .find_map(|(entry, owned)| placement::first_slot(entry, &owned.frame()?))
+        }
+    };
+    let is_transaction = entry.spec.group == CommandGroup::Transactions;
+    let watched = session.watching.slot.filter(|_| is_transaction);
+    if slot.zip(watched).is_some_and(|(slot, watched)| slot != watched) {
+        use_several_slots(Redirect::CrossSlot.text())?;
+    }
+    Ok(slot.or(watched))
+}
+
+/// Returns `true` if the command may run before earlier commands for other nodes have ended.
+fn may_overlap(session: &Session, entry: &CommandEntry) -> bool {
+    !session.engine.config.standalone_ordered_pipelines()
+        && !entry.spec.keys.is_empty()
+        && !entry.is(Flags::BLOCKING)
+        && entry.spec.group != CommandGroup::Transactions
+}
+
+/// Appends a command to a request.
+fn add_command(request: &mut Request, entry: &CommandEntry, frame: &Frame<'_>) {
+    wire::write_command(&mut request.command, frame);
+    request.may_write |= entry.may_replicate();
+    request.is_repeatable &= placement::is_repeatable(entry);
+    // Cache a script that is sent as text, because the client may call it by its digest on another owner.
+    if runs_script(entry)
+        && !entry.is_any(Flags::CALLS_DIGEST | Flags::CALLS_FUNCTION)
+        && let Some(source) = frame.get(1)
+    {
+        request.rare().scripts.push(source.into());
+    }
+}
+
+/// Appends the control messages for all subscriptions of `session`.
+pub(super) fn write_subscriptions(session: &Session, out: &mut Vec<u8>) {
+    let names = ChannelKind::ALL
+        .into_iter()
+        .flat_map(|kind| session.subscribed(kind));
+    names.for_each(|name| write_subscription(session, name, out));
+}
+
+fn write_subscription(session: &Session, name: &[u8], out: &mut Vec<u8>) {
+    let kinds = ChannelKind::ALL.map(|kind| session.subscribed(kind).contains(name));
+    Control::Subscription { name, kinds }.write(out);
+}

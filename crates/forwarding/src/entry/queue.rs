@@ -1,0 +1,269 @@
+//! A client's requests from their arrival until their replies are passed on, in order.
+//!
+//! Must not know: guests' channels, how a destination is found.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use holdfast_cluster_state::{NodeGroupId, NodeId};
+use holdfast_engine::scripting::cache::Sha;
+use holdfast_resp::OwnedFrame;
+
+use super::GuestId;
+use crate::merge::Merge;
+use crate::wire::RequestOptions;
+
+/// No further command is taken while the queue has this many requests.
+const MAX_REQUESTS: usize = 1024;
+/// No further command is taken while the queue holds this many bytes.
+const MAX_BYTES: usize = 1 << 20;
+/// An empty queue is freed if it has room for more requests than this.
+const MAX_KEPT_REQUESTS: usize = 32;
+
+/// The requests of one client. They are numbered consecutively.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    requests: VecDeque<Request>,
+    /// The number of the first request.
+    first: u64,
+    /// No request with a lower number is unsent.
+    pub next_unsent: u64,
+    /// No request with this number or a higher one may write.
+    pub writes_end: u64,
+    /// The view's index while all requests in flight may overlap and were sent under that view.
+    pub overlap_index: Option<u64>,
+    /// The replies so far to a command that runs on several nodes.
+    parts: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Request {
+    /// The encoded command. For EXEC, the queued commands precede it.
+    pub command: Vec<u8>,
+    pub queued: usize,
+    pub destination: Destination,
+    pub options: RequestOptions,
+    pub stage: Stage,
+    pub may_write: bool,
+    pub is_repeatable: bool,
+    /// True if the request need not wait for requests on other guests.
+    pub may_overlap: bool,
+    /// True if CLIENT REPLY has turned the reply off.
+    pub is_muted: bool,
+    /// When the request was first sent.
+    pub sent_at: Option<Instant>,
+    /// The request has had no effect before this time, in monotonic ms.
+    pub not_before_ms: i64,
+    /// When the request first blocked, in monotonic ms.
+    pub blocked_since_ms: Option<i64>,
+    /// What the client gets when it is this request's turn.
+    pub output: Vec<u8>,
+    pub rare: Option<Box<RareState>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
+    Unsent,
+    Sent(GuestId),
+    Answered,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// The primary that owns the slot.
+    Slot(u16),
+    /// The primary of the node group.
+    Group(NodeGroupId),
+    /// This node in any role. The request is skipped if the node cannot be reached.
+    Optional(NodeId),
+}
+
+/// The state that few requests have.
+#[derive(Debug, Default)]
+pub(super) struct RareState {
+    /// The node group on which the request may have run. That group must be asked first.
+    pub in_doubt_at: Option<NodeGroupId>,
+    /// The node group to which the request's keys have migrated.
+    pub referred_to: Option<NodeGroupId>,
+    /// True for WATCH.
+    pub watches: bool,
+    /// For EXEC after WATCH: the guest that watches, or [`NO_GUEST`].
+    pub watcher: Option<GuestId>,
+    /// For EXEC: the queued commands that change the connection. They run on the entry node too.
+    pub settings: Vec<OwnedFrame>,
+    /// The scripts that the request calls by digest.
+    pub digests: Vec<Sha>,
+    /// The scripts that the request contains as text. This node caches them when the request has run.
+    pub scripts: Vec<Box<[u8]>>,
+    /// `Some` if the request is a part of a command that runs on several nodes.
+    pub part: Option<Part>,
+}
+
+#[derive(Debug)]
+pub(super) struct Part {
+    pub is_first: bool,
+    /// `Some` in the last part.
+    pub merge: Option<Merge>,
+    pub reply: Vec<u8>,
+}
+
+/// Stands for a watcher that cannot run the transaction, because it is lost or is not the only one.
+pub(super) const NO_GUEST: GuestId = 0;
+
+/// The numbers of the requests that one guest has not answered, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct SentRequests {
+    pub numbers: VecDeque<u64>,
+    /// How many requests, from the oldest on, end with one whose reply no receipt would contain.
+    pub unkept: usize,
+}
+
+impl Default for Destination {
+    fn default() -> Self {
+        Self::Slot(crate::placement::HOME_SLOT)
+    }
+}
+
+impl Request {
+    pub(super) fn rare(&mut self) -> &mut RareState {
+        self.rare.get_or_insert_default()
+    }
+
+    pub(super) fn in_doubt_at(&self) -> Option<NodeGroupId> {
+        self.rare.as_ref()?.in_doubt_at
+    }
+
+    /// Returns `true` if the client gets the reply as it is, and this node need not see all of it.
+    pub(super) fn passes_reply_on(&self) -> bool {
+        let rare = self.rare.as_ref();
+        !self.is_muted && rare.is_none_or(|rare| rare.part.is_none() && rare.settings.is_empty())
+    }
+
+    fn bytes(&self) -> usize {
+        let part = self.rare.as_ref().and_then(|rare| rare.part.as_ref());
+        self.command.len() + self.output.len() + part.map_or(0, |part| part.reply.len())
+    }
+}
+
+impl SentRequests {
+    pub(super) fn push(&mut self, number: u64, is_kept: bool) {
+        self.numbers.push_back(number);
+        if !is_kept {
+            self.unkept = self.numbers.len();
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<u64> {
+        self.unkept = self.unkept.saturating_sub(1);
+        self.numbers.pop_front()
+    }
+}
+
+impl Queue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.requests.len() >= MAX_REQUESTS || self.bytes >= MAX_BYTES
+    }
+
+    pub(super) fn is_half_empty(&self) -> bool {
+        self.requests.len() <= MAX_REQUESTS / 2 && self.bytes <= MAX_BYTES / 2
+    }
+
+    /// Returns the memory of the commands and replies, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the range of the requests' numbers.
+    pub(super) fn numbers(&self) -> std::ops::Range<u64> {
+        self.first..self.first + self.requests.len() as u64
+    }
+
+    pub(super) fn head(&self) -> Option<&Request> {
+        self.requests.front()
+    }
+
+    /// Returns a request. Use [`Self::update`] to change the size of its command or reply.
+    pub(super) fn get(&mut self, number: u64) -> &mut Request {
+        &mut self.requests[(number - self.first) as usize]
+    }
+
+    pub(super) fn update(&mut self, number: u64, change: impl FnOnce(&mut Request)) {
+        let request = self.get(number);
+        let before = request.bytes();
+        change(request);
+        let after = request.bytes();
+        self.bytes = self.bytes + after - before;
+    }
+
+    pub(super) fn push(&mut self, request: Request) {
+        self.bytes += request.bytes();
+        if request.may_write {
+            self.writes_end = self.numbers().end + 1;
+        }
+        self.requests.push_back(request);
+    }
+
+    /// Adds a reply that this node has produced.
+    pub(super) fn push_reply(&mut self, output: Vec<u8>) {
+        self.push(Request {
+            stage: Stage::Answered,
+            output,
+            ..Request::default()
+        });
+    }
+
+    /// Records the reply to a request.
+    pub(super) fn answer(&mut self, number: u64, reply: &[u8]) {
+        self.update(number, |request| {
+            (request.stage, request.command) = (Stage::Answered, Vec::new());
+            match request.rare.as_mut().and_then(|rare| rare.part.as_mut()) {
+                Some(part) => part.reply = reply.to_vec(),
+                None if request.is_muted => {}
+                None => request.output = reply.to_vec(),
+            }
+        });
+    }
+
+    /// Makes a request unsent again.
+    pub(super) fn resend(&mut self, number: u64) -> &mut Request {
+        self.next_unsent = self.next_unsent.min(number);
+        self.overlap_index = None;
+        let request = self.get(number);
+        (request.stage, request.may_overlap) = (Stage::Unsent, false);
+        request
+    }
+
+    /// Removes the answered requests at the front, and appends their replies to `out`.
+    pub(super) fn pop_answered(&mut self, out: &mut Vec<u8>) {
+        while self.head().is_some_and(|head| head.stage == Stage::Answered)
+            && let Some(request) = self.requests.pop_front()
+        {
+            self.first += 1;
+            self.bytes -= request.bytes();
+            if let Some(part) = request.rare.and_then(|rare| rare.part) {
+                if !part.reply.is_empty() {
+                    self.bytes += part.reply.len();
+                    self.parts.push(part.reply);
+                }
+                if let Some(merge) = part.merge {
+                    let parts = std::mem::take(&mut self.parts);
+                    self.bytes -= parts.iter().map(Vec::len).sum::<usize>();
+                    if !request.is_muted {
+                        out.append(&mut merge.apply(parts));
+                    }
+                }
+            }
+            out.extend_from_slice(&request.output);
+        }
+        self.next_unsent = self.next_unsent.max(self.first);
+        if self.is_empty() && self.requests.capacity() > MAX_KEPT_REQUESTS {
+            self.requests = VecDeque::new();
+        }
+    }
+}

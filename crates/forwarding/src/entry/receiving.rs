@@ -1,0 +1,341 @@
+//! Handles what a client's guests send, and passes it on in order.
+//!
+//! A guest's messages stay in its channel until it is their turn. A client that does not read therefore stalls its own
+//! guests, and an invalidation never overtakes the reply that it invalidates.
+//!
+//! Must not know: how requests are sent.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use holdfast_cluster_state::NodeGroupId;
+use holdfast_engine::client::{Message, flag};
+use holdfast_engine::scripting::cache::{Script, sha_of};
+use holdfast_engine::session::relay::RelayProgress;
+use holdfast_engine::session::{Replies, Session};
+use holdfast_engine::worker::Worker;
+
+use super::queue::{NO_GUEST, Request, Stage};
+use super::sending::invalidate_cache;
+use super::{Entry, Pace, RemoteGuest};
+use crate::wire::{Blocked, DISCONNECT, Refused, Stall, UNKNOWN_OUTCOME};
+
+/// A reply of at least this many bytes is passed on in pieces. The connection must then close if the guest is lost.
+const MIN_STREAMED_BYTES: usize = 1 << 20;
+
+/// The result of looking at one guest's input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// A message has been handled.
+    Handled,
+    /// The next message is incomplete.
+    Incomplete,
+    /// The next message has to wait for its turn, or has not arrived.
+    Waiting,
+    /// The guest has been removed.
+    Lost,
+    /// The client must be disconnected.
+    Closed,
+}
+
+impl Entry {
+    /// Appends replies and messages to `out` until it has `limit` bytes. Returns `None` if there may be more to send.
+    pub(super) fn receive(
+        &mut self,
+        session: &mut Session,
+        w: &mut Worker,
+        cx: &mut Context<'_>,
+        out: &mut Vec<u8>,
+        limit: usize,
+    ) -> Option<RelayProgress> {
+        let first = self.queue.numbers().start;
+        self.queue.pop_answered(out);
+        let (mut has_changed, mut now) = (self.queue.numbers().start != first, None);
+        let mut at = 0;
+        while at < self.guests.len() {
+            if out.len() >= limit {
+                // A client that does not read must still be disconnected if its guest is killed.
+                let is_killed = |guest: &RemoteGuest| {
+                    guest.channel.poll_closed(cx).is_ready()
+                        && guest.channel.close_reason().starts_with(DISCONNECT)
+                };
+                return Some(match self.guests.iter().any(is_killed) {
+                    true => RelayProgress::Closed,
+                    false => RelayProgress::Full,
+                });
+            }
+            let step = match self.handle_next(at, session, w, out, &mut now) {
+                Step::Incomplete => self.read(at, session, cx, out),
+                step => step,
+            };
+            match step {
+                Step::Handled | Step::Lost => has_changed = true,
+                Step::Incomplete => {}
+                Step::Waiting => at += 1,
+                Step::Closed => return Some(RelayProgress::Closed),
+            }
+            self.queue.pop_answered(out);
+        }
+        (!has_changed).then_some(RelayProgress::Idle)
+    }
+
+    /// Reads more of a guest's input. Returns `Incomplete` if there was any.
+    fn read(&mut self, at: usize, session: &Session, cx: &mut Context<'_>, out: &mut Vec<u8>) -> Step {
+        let guest = &mut self.guests[at];
+        let append = |bytes: &[u8]| {
+            guest.input.bytes.extend_from_slice(bytes);
+            bytes.len()
+        };
+        match guest.channel.poll_read(cx, append) {
+            Poll::Pending => Step::Waiting,
+            Poll::Ready(1..) => Step::Incomplete,
+            Poll::Ready(0) if guest.streamed_bytes > 0 => Step::Closed,
+            Poll::Ready(0) => match guest.channel.close_reason().strip_prefix(DISCONNECT) {
+                Some(error) => {
+                    out.extend_from_slice(error);
+                    Step::Closed
+                }
+                None => {
+                    self.lose_guest(at, session);
+                    Step::Lost
+                }
+            },
+        }
+    }
+
+    /// Handles the next message in a guest's input, if it is complete and need not wait.
+    fn handle_next(
+        &mut self,
+        at: usize,
+        session: &mut Session,
+        w: &mut Worker,
+        out: &mut Vec<u8>,
+        now: &mut Option<Instant>,
+    ) -> Step {
+        let (id, head) = (self.guests[at].id, self.queue.head());
+        let waits_for_other =
+            head.is_some_and(|head| matches!(head.stage, Stage::Sent(other) if other != id));
+        let may_stream = head.is_some_and(Request::passes_reply_on);
+        if self.guests[at].streamed_bytes > 0 {
+            return self.stream(at, out, now);
+        }
+        if waits_for_other
+            && (self.pace == Pace::Syncing || self.guests.iter().any(|guest| guest.streamed_bytes > 0))
+        {
+            return Step::Waiting;
+        }
+        let guest = &mut self.guests[at];
+        let Some((header, rest)) = guest.input.unread().split_first_chunk() else {
+            return Step::Incomplete;
+        };
+        let Some((message, len)) = Message::parse(*header) else {
+            // The guest's decoder has rejected a command, and its error has no header.
+            out.extend_from_slice(
+                b"-ERR Protocol error: the node that owns the data has lower limits for requests\r\n",
+            );
+            return Step::Closed;
+        };
+        let number = guest.sent.numbers.front().copied();
+        let is_head = number == Some(self.queue.numbers().start);
+        if message == Message::Reply && waits_for_other {
+            return Step::Waiting;
+        }
+        if message == Message::Reply && len >= MIN_STREAMED_BYTES && is_head && may_stream {
+            guest.input.consume(Message::HEADER_BYTES);
+            guest.streamed_bytes = len;
+            // A reply of this size is neither a status nor a compiler's error.
+            self.note_reply(at, self.queue.numbers().start, b"$", session, w);
+            return Step::Handled;
+        }
+        if rest.len() < len {
+            return Step::Incomplete;
+        }
+        let mut input = std::mem::take(&mut guest.input);
+        let content = &input.unread()[Message::HEADER_BYTES..][..len];
+        let is_valid = match (message, number) {
+            (Message::Push, _) => {
+                self.push_message(content, out);
+                true
+            }
+            (Message::Redirected, _) => {
+                session.client.set_flag(flag::TRACKING_TARGET, true);
+                true
+            }
+            (Message::Reply, Some(number)) => {
+                self.note_reply(at, number, content, session, w);
+                self.answer(at, content, out, now);
+                true
+            }
+            (Message::Refusal, Some(number)) => postcard::from_bytes(content)
+                .map(|refused| self.refused(at, number, refused, session))
+                .is_ok(),
+            (Message::Blocked, Some(number)) => postcard::from_bytes(content)
+                .map(|report| self.blocked(at, number, &report, session))
+                .is_ok(),
+            (Message::Reply | Message::Refusal | Message::Blocked, None) => false,
+        };
+        input.consume(Message::HEADER_BYTES + len);
+        self.guests[at].input = input;
+        if is_valid { Step::Handled } else { Step::Closed }
+    }
+
+    /// Passes on the next piece of a large reply.
+    fn stream(&mut self, at: usize, out: &mut Vec<u8>, now: &mut Option<Instant>) -> Step {
+        let guest = &mut self.guests[at];
+        let len = guest.streamed_bytes.min(guest.input.unread().len());
+        out.extend_from_slice(&guest.input.unread()[..len]);
+        guest.input.consume(len);
+        guest.streamed_bytes -= len;
+        if guest.streamed_bytes > 0 {
+            return Step::Incomplete;
+        }
+        self.answer(at, &[], out, now);
+        Step::Handled
+    }
+
+    /// Passes on a message that answers no request. It follows every reply that guests have sent before it.
+    fn push_message(&mut self, content: &[u8], out: &mut Vec<u8>) {
+        let numbers = self.queue.numbers();
+        let is_early = |number: &u64| {
+            let request = self.queue.get(*number);
+            request.stage == Stage::Answered && request.sent_at.is_some()
+        };
+        match numbers.rev().find(is_early) {
+            Some(number) => self
+                .queue
+                .update(number, |request| request.output.extend_from_slice(content)),
+            None => out.extend_from_slice(content),
+        }
+    }
+
+    /// Completes the oldest request of the guest with index `at`.
+    fn answer(&mut self, at: usize, reply: &[u8], out: &mut Vec<u8>, now: &mut Option<Instant>) {
+        let Some(number) = self.guests[at].sent.pop() else {
+            return;
+        };
+        let is_head = number == self.queue.numbers().start;
+        let request = self.queue.get(number);
+        let now = *now.get_or_insert_with(Instant::now);
+        self.stats.requests += 1;
+        self.stats.micros += request
+            .sent_at
+            .map_or(0, |at| now.saturating_duration_since(at).as_micros() as u64);
+        if is_head && request.passes_reply_on() {
+            out.extend_from_slice(reply);
+            self.queue.answer(number, &[]);
+        } else {
+            self.queue.answer(number, reply);
+        }
+        self.outage.take_if(|outage| outage.delay.is_none());
+    }
+
+    /// Applies what a reply means for this node.
+    fn note_reply(&mut self, at: usize, number: u64, reply: &[u8], session: &mut Session, w: &mut Worker) {
+        let Some(rare) = &mut self.queue.get(number).rare else {
+            return;
+        };
+        if rare.watches && reply.starts_with(b"+") {
+            let id = self.guests[at].id;
+            self.watcher = Some(if self.watcher.is_none_or(|watcher| watcher == id) {
+                id
+            } else {
+                NO_GUEST
+            });
+        } else if rare.watches && self.watcher.is_none() && session.watching.keys.is_empty() {
+            session.watching.slot = None;
+        }
+        if !reply.starts_with(b"-ERR Error compiling") {
+            let engine = &session.engine;
+            let cache = &engine.scripts.cache;
+            let missing = rare
+                .scripts
+                .iter()
+                .filter(|source| cache.get(&sha_of(source)).is_none());
+            for script in missing.filter_map(|source| Script::new(source).ok()) {
+                cache.insert(Arc::new(script), false, engine.steady_ms(), engine.cache_budget());
+            }
+        }
+        let settings = std::mem::take(&mut rare.settings);
+        // The reply is empty if the transaction has run CLIENT REPLY OFF.
+        let has_run = reply.is_empty() || (reply.starts_with(b"*") && !reply.starts_with(b"*-1"));
+        if !settings.is_empty() && has_run {
+            self.apply_settings(session, &settings, w);
+            // The transaction may have run CLIENT REPLY ON.
+            self.queue.get(number).is_muted &= session.replies != Replies::On;
+        }
+    }
+
+    /// Takes back all requests of a guest that has refused the one with `number`.
+    fn refused(&mut self, at: usize, number: u64, refused: Refused, session: &Session) {
+        let guest = &mut self.guests[at];
+        guest.is_skipping = true;
+        while let Some(skipped) = guest.sent.pop() {
+            self.queue.resend(skipped);
+        }
+        let request = self.queue.get(number);
+        if refused != Refused::NotPrimary
+            && let Some(rare) = &mut request.rare
+        {
+            rare.in_doubt_at = None;
+        }
+        match refused {
+            Refused::NoScript => request.options.has_scripts = true,
+            Refused::Migrated(group) => request.rare().referred_to = NodeGroupId::parse(&group),
+            Refused::NotPrimary => self.note_outage(session, "a primary is not serving"),
+            Refused::NotOwner => {
+                if let Some(rare) = &mut request.rare {
+                    rare.referred_to = None;
+                }
+                self.note_outage(session, "a slot is not served");
+            }
+        }
+    }
+
+    /// Notes that the request with `number` is blocked, so that neither it nor a later one has run on this guest.
+    fn blocked(&mut self, at: usize, number: u64, report: &Blocked<'_>, session: &Session) {
+        self.outage.take_if(|outage| outage.delay.is_none());
+        self.queue.update(number, |request| {
+            request
+                .blocked_since_ms
+                .get_or_insert_with(|| session.engine.steady_ms());
+            if !report.command.is_empty() {
+                request.command = report.command.to_vec();
+            }
+        });
+        for later in &self.guests[at].sent.numbers {
+            let request = self.queue.get(*later);
+            if *later == number || request.in_doubt_at().is_none() {
+                request.not_before_ms = request.not_before_ms.max(report.as_of_ms);
+            }
+        }
+    }
+
+    /// Removes a guest. Its unanswered requests may or may not have run.
+    pub(super) fn lose_guest(&mut self, at: usize, session: &Session) {
+        let mut guest = self.guests.swap_remove(at);
+        let was_busy = !guest.sent.numbers.is_empty();
+        let notice = guest.channel.take_notice();
+        let stall = notice.and_then(|notice| postcard::from_bytes::<Stall>(&notice).ok());
+        self.home_version = 0;
+        while let Some(number) = guest.sent.pop() {
+            self.stats.interrupted += 1;
+            let request = self.queue.resend(number);
+            request.options.must_not_run |= stall
+                .as_ref()
+                .is_some_and(|stall| request.not_before_ms < stall.as_of_ms);
+            match request.is_repeatable && !request.options.any_role {
+                true => request.rare().in_doubt_at = Some(guest.group),
+                false => self.fail(number, UNKNOWN_OUTCOME),
+            }
+        }
+        if was_busy {
+            self.note_outage(session, "a primary was lost");
+        }
+        if let Some(listening) = &mut self.listening {
+            listening.has_gap = true;
+            listening.retry = Some(Box::pin(tokio::time::sleep(Duration::from_millis(1))));
+            invalidate_cache(session);
+        }
+    }
+}

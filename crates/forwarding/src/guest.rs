@@ -1,0 +1,536 @@
+//! A guest: the session that runs the requests of another node's client. It is served like any other connection, so
+//! blocking, WATCH, tracking, output limits and the reply gate apply to it unchanged.
+//!
+//! Must not know: where the entry node sends a refused request.
+
+use std::collections::hash_map::Entry;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Context;
+use std::time::Duration;
+
+use holdfast_base_net::stream::ClientStream;
+use holdfast_cluster_state::NodeGroupId;
+use holdfast_commands::spec::Flags;
+use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::client::{Client, Message, flag};
+use holdfast_engine::receipts::{NumberedReplies, Outcome, PendingReceipt};
+use holdfast_engine::registry::{CommandEntry, Registry};
+use holdfast_engine::scripting::cache::{Script, Sha, parse_sha};
+use holdfast_engine::session::relay::{Refusal, Relay, RelayProgress};
+use holdfast_engine::session::{BlockedCommand, ChannelKind, Flow, Interruption, Plan, Session};
+use holdfast_engine::worker::Worker;
+use holdfast_engine::{acl, tracking};
+use holdfast_resp::{Frame, Reply, ReplyMark};
+use tokio::time::Sleep;
+
+use crate::mux::{Channel, ChannelStream};
+use crate::profile::Login;
+use crate::wire::{self, Blocked, Control, DISCONNECT, Opening, Refused, RequestHeader, UNKNOWN_OUTCOME};
+use crate::{Forwarding, local};
+
+/// Interval between reports that a request is still blocked. It is far below the time for which receipts are kept.
+const BLOCKED_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum size of the replies that are kept for the next receipt, in bytes.
+const MAX_KEPT_REPLY_BYTES: usize = 64 << 10;
+
+const STALLED: &str =
+    "ERR The command, or one before it, ran for so long that its node was replaced. It has had no effect";
+
+#[derive(Debug)]
+struct Guest {
+    seat: Seat,
+    channel: Arc<Channel>,
+    /// The node group whose member the entry node takes this node to be.
+    group: NodeGroupId,
+    /// The number of this node's role changes when the link was accepted.
+    era: u64,
+    /// The header of the next or running request.
+    header: RequestHeader,
+    /// Number of commands that have been queued for that request.
+    queued: usize,
+    /// True from a refusal until the entry node has handled it.
+    is_skipping: bool,
+    /// The error reply for all requests, while the guest lacks a usable profile.
+    error: Option<String>,
+    /// Like `error`, for the login.
+    login_error: Option<String>,
+    login_version: u64,
+    /// The replies that must become part of the next receipt.
+    kept: NumberedReplies,
+    /// The blocked request, and the time of its next report.
+    blocked: Option<(Arc<Waiter>, Pin<Box<Sleep>>)>,
+    /// True once the entry node has been told that the client gets the invalidations of others.
+    has_reported_redirect: bool,
+}
+
+/// The right to be a client's only guest on this node. A new guest waits for it, because it must see the receipts of
+/// the previous one.
+#[derive(Debug)]
+struct Seat {
+    forwarding: Arc<Forwarding>,
+    /// The client's id on its entry node.
+    client: u64,
+}
+
+/// Starts a guest for a channel that an entry node has opened, on event loop number `lane`.
+pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[u8], era: u64, lane: usize) {
+    let (Ok(opening), Some(host)) = (
+        postcard::from_bytes::<Opening<'_>>(opening),
+        forwarding.host.upgrade(),
+    ) else {
+        return channel.close(DISCONNECT);
+    };
+    let Some(group) = NodeGroupId::parse(opening.group) else {
+        return channel.close(DISCONNECT);
+    };
+    let (id, has_events) = (opening.client, opening.has_events);
+    let (addr, laddr) = (opening.addr.to_owned(), opening.laddr.to_owned());
+    let (forwarding, own_host) = (Arc::clone(forwarding), Arc::clone(&host));
+    let serve = async move {
+        let Some(seat) = Seat::take(&forwarding, id, &channel).await else {
+            return;
+        };
+        let (engine, clients) = (&forwarding.engine, &forwarding.engine.clients);
+        // The id is in use if the entry node is this node.
+        let own_id = match clients.get(id) {
+            Some(_) => clients.next_id(),
+            None if clients.count() < engine.config.maxclients() => id,
+            None => return channel.close(&[DISCONNECT, b"-ERR max number of clients reached\r\n"].concat()),
+        };
+        let client = Client::new(own_id, addr, laddr, -1, engine.steady_ms(), false);
+        client.set_flag(flag::GUEST, true);
+        client.set_flag(flag::NO_LOCAL_EVENTS, !has_events);
+        let channel = Arc::new(channel);
+        let running = Some((own_id, Arc::downgrade(&channel)));
+        forwarding.guests.lock().insert(id, running);
+        let stream = ClientStream::Forwarded(Box::new(ChannelStream(Arc::clone(&channel))));
+        let guest = Guest {
+            seat,
+            channel,
+            group,
+            era,
+            header: RequestHeader::default(),
+            queued: 0,
+            is_skipping: false,
+            error: None,
+            login_error: Some("NOAUTH Authentication required.".to_owned()),
+            login_version: 0,
+            kept: NumberedReplies::default(),
+            blocked: None,
+            has_reported_redirect: false,
+        };
+        own_host.serve(lane, stream, client, Box::new(guest)).await;
+    };
+    host.spawn(lane, Box::pin(serve));
+}
+
+impl Seat {
+    /// Waits until the client's previous guest has ended, which it does because its channel is closed. Returns `None` if
+    /// `channel` has been closed too.
+    async fn take(forwarding: &Arc<Forwarding>, client: u64, channel: &Channel) -> Option<Self> {
+        let take = || match channel.is_open() {
+            true => match forwarding.guests.lock().entry(client) {
+                Entry::Occupied(_) => None,
+                Entry::Vacant(seat) => Some(seat.insert(None).is_none()),
+            },
+            false => Some(false),
+        };
+        let is_taken = forwarding.guest_ended.until(take).await;
+        is_taken.then(|| Self {
+            forwarding: Arc::clone(forwarding),
+            client,
+        })
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.forwarding.guests.lock().remove(&self.client);
+        self.forwarding.guest_ended.notify();
+    }
+}
+
+impl Relay for Guest {
+    fn execute(&mut self, session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        let control = plan.found.map_or_else(|| Control::parse(plan.frame), |_| None);
+        let is_sync = matches!(control, Some(Control::Sync(_)));
+        if let Some(control) = control {
+            self.apply(control, session, w);
+            if !is_sync {
+                return None;
+            }
+        }
+        if self.is_skipping {
+            return None;
+        }
+        if w.era != self.era {
+            self.channel.link().close();
+            return Flow::Close.into_interruption();
+        }
+        if self.queued < self.header.queued {
+            self.queue(session, plan, w);
+            return None;
+        }
+        let start = w.reply.mark();
+        w.reply.raw(&Message::Reply.header(0));
+        let flow = match is_sync {
+            true => Ok(None),
+            false => self.answer(session, plan, w),
+        };
+        self.finish(session, plan, flow, start, w)
+    }
+
+    fn reroute(&mut self, _: &mut Session, _: &Waiter, w: &mut Worker) {
+        self.refuse(&Refused::NotOwner, w);
+    }
+
+    fn poll(
+        &mut self,
+        session: &mut Session,
+        w: &mut Worker,
+        cx: &mut Context<'_>,
+        out: &mut Vec<u8>,
+        _: usize,
+    ) -> RelayProgress {
+        if self.channel.poll_closed(cx).is_ready() {
+            session.client.kill();
+        }
+        if let Some(notice) = self.channel.take_notice()
+            && let Ok(login) = postcard::from_bytes::<Login>(&notice)
+            && login.version > self.login_version
+        {
+            self.log_in(&login, session);
+            self.check_blocked(session, w);
+        }
+        if !self.has_reported_redirect && session.client.has_flag(flag::TRACKING_TARGET) {
+            self.has_reported_redirect = true;
+            session.client.write_message(out, Message::Redirected, &[]);
+        }
+        while let Some((waiter, timer)) = &mut self.blocked {
+            let as_of_ms = self.channel.peer_clock().peer_ms;
+            if waiter.is_done() {
+                self.blocked = None;
+            } else if timer.as_mut().poll(cx).is_ready() {
+                timer
+                    .as_mut()
+                    .reset(tokio::time::Instant::now() + BLOCKED_REPORT_INTERVAL);
+                session.client.write_message(
+                    out,
+                    Message::Blocked,
+                    &wire::encode(&Blocked {
+                        as_of_ms,
+                        command: &[],
+                    }),
+                );
+            } else {
+                break;
+            }
+        }
+        RelayProgress::Idle
+    }
+
+    fn close(&mut self, session: &Session) {
+        let forwarding = &self.seat.forwarding;
+        // In these cases, the guest has ended because of this node. Otherwise its client is the cause.
+        let has_lost_role =
+            forwarding.engine.gate.era() != self.era || !forwarding.cluster.plane().is_lease_valid();
+        let is_lost = has_lost_role
+            || forwarding.engine.shutdown.is_cancelled()
+            || session.client.has_flag(flag::MAILBOX_INVALID);
+        self.channel.close(if is_lost { &[] } else { DISCONNECT });
+    }
+}
+
+impl Guest {
+    fn apply(&mut self, control: Control<'_>, session: &mut Session, w: &mut Worker) {
+        match control {
+            Control::Header(header) => {
+                self.is_skipping &= !header.resumes;
+                self.kept.forget_before(header.answered);
+                self.header = header;
+            }
+            Control::Sync(command) => {
+                if let Some(entry) = Registry::get().find_full(command.as_bytes()) {
+                    session.client.last_command.store(entry.id, Ordering::Relaxed);
+                }
+            }
+            Control::Profile(profile) => {
+                if profile.login.version >= self.login_version {
+                    self.log_in(&profile.login, session);
+                }
+                self.error = profile.apply(session).err();
+                w.reply.set_proto(session.proto);
+                w.reply.library_style = session.library_style;
+            }
+            Control::Subscription { name, kinds } => {
+                for (kind, on) in ChannelKind::ALL.into_iter().zip(kinds) {
+                    session.set_subscribed(kind, name, on);
+                }
+                session.note_subscriptions();
+            }
+            Control::UnsubscribeAll => session.unsubscribe_all(),
+            Control::Unwatch => session.unwatch(),
+            Control::Script(source) => {
+                if let Ok(script) = Script::new(source) {
+                    w.engine.scripts.cache.insert(
+                        Arc::new(script),
+                        false,
+                        w.steady_ms,
+                        w.engine.cache_budget(),
+                    );
+                }
+            }
+            Control::InvalidateAll { is_target } => {
+                if is_target {
+                    session.client.set_flag(flag::TRACKING_TARGET, true);
+                }
+                let has_channel = session.channels.contains(tracking::CHANNEL);
+                tracking::invalidate_all(&session.engine.clients, &session.client, has_channel);
+            }
+        }
+    }
+
+    fn log_in(&mut self, login: &Login, session: &mut Session) {
+        (self.login_error, self.login_version) = (login.apply(session).err(), login.version);
+    }
+
+    /// Ends the blocked request if the user may no longer run it.
+    fn check_blocked(&self, session: &Session, w: &mut Worker) {
+        let Some((waiter, _)) = &self.blocked else { return };
+        let Some(frame) = waiter.frame.frame().filter(|_| waiter.first_key().is_some()) else {
+            return;
+        };
+        let denial = acl::permit_waiter(w, &session.client, waiter.entry, &frame, waiter.db).err();
+        if let Some(error) = self.login_error.clone().or(denial) {
+            let mut reply = Reply::default();
+            reply.error(&error);
+            blocking::unblock(&session.engine, None, waiter, reply.as_bytes());
+        }
+    }
+
+    /// Adds a command to the transaction. The entry node has already answered QUEUED.
+    fn queue(&mut self, session: &mut Session, plan: &Plan<'_>, w: &mut Worker) {
+        let start = w.reply.mark();
+        let multi = session.multi.get_or_insert_default();
+        match plan.found {
+            Some(entry) => drop(session.admit_relayed(entry, plan.frame, w)),
+            None => multi.aborted = true,
+        }
+        w.reply.truncate_to(start);
+        self.queued += 1;
+    }
+
+    /// Writes the reply to a request, which is either known already or comes from running it.
+    fn answer(
+        &mut self,
+        session: &mut Session,
+        plan: &Plan<'_>,
+        w: &mut Worker,
+    ) -> Result<Interruption, Refused> {
+        let RequestHeader { number, options, .. } = self.header;
+        if !options.any_role && !local::is_serving(w) {
+            return Err(Refused::NotPrimary);
+        }
+        if let Some(since_ms) = self.header.repeated_since_ms.filter(|_| !options.any_role) {
+            if local::view(w)
+                .my_node_group()
+                .is_none_or(|group| group.id != self.group)
+            {
+                return Err(Refused::NotPrimary);
+            }
+            let outcome = w.engine.receipts.outcome(self.seat.client, number, since_ms);
+            // Any outcome, even "no effect", could otherwise be reversed by another failover.
+            w.record_read_dependency(w.engine.log.last_change_offset());
+            // The reply may confirm a write, so it must not pass a gate that is open only for reads.
+            w.logged |= options.is_kept;
+            match outcome {
+                Outcome::Answered(reply) => {
+                    w.reply.raw(&reply);
+                    // This guest does not track the keys in that reply.
+                    tracking::invalidate_all(&w.engine.clients, &session.client, false);
+                    return Ok(None);
+                }
+                Outcome::Unknown if options.is_kept => return fail(UNKNOWN_OUTCOME, w),
+                Outcome::Unknown | Outcome::NoEffect if options.must_not_run => return fail(STALLED, w),
+                Outcome::Unknown | Outcome::NoEffect => {}
+            }
+        }
+        if let Some(error) = self.login_error.as_ref().or(self.error.as_ref()) {
+            return fail(error, w);
+        }
+        let reply_start = w.reply.len();
+        if options.is_watch_lost {
+            w.reply.null_array();
+            self.keep_reply(reply_start, w);
+            return Ok(None);
+        }
+        if plan.found.is_some_and(|entry| entry.is(Flags::RUNS_QUEUE)) {
+            session.multi.get_or_insert_default();
+        }
+        if !options.has_scripts
+            && digests(session, plan).any(|sha| w.engine.scripts.cache.get(&sha).is_none())
+        {
+            return Err(Refused::NoScript);
+        }
+        self.run(session, plan, w)
+    }
+
+    fn run(
+        &mut self,
+        session: &mut Session,
+        plan: &Plan<'_>,
+        w: &mut Worker,
+    ) -> Result<Interruption, Refused> {
+        let RequestHeader {
+            number,
+            answered,
+            options,
+            ..
+        } = self.header;
+        session.asking = options.asking;
+        session.forget_last_write();
+        if session.tracks {
+            session.client.set_flag(flag::TRACKING_CACHING, options.caching);
+        }
+        let (reply_start, errors) = (w.reply.len(), w.counters.errors);
+        let receipt = options.is_kept.then(|| PendingReceipt {
+            client: self.seat.client,
+            answered,
+            number,
+            earlier: std::mem::take(&mut self.kept),
+            reply_start,
+        });
+        w.command.replace_receipt(receipt);
+        let ran = local::run(session, plan, w);
+        if let Some(unissued) = w.command.replace_receipt(None) {
+            self.kept = unissued.earlier;
+            self.keep_reply(reply_start, w);
+        }
+        if w.counters.errors != errors && !options.any_role && !local::is_serving(w) {
+            // The error may say that the lease has expired. The next primary knows the outcome.
+            self.channel.close(&[]);
+            return Ok(Flow::Close.into_interruption());
+        }
+        ran.map_err(|refusal| {
+            let target = match refusal {
+                Refusal::Migrated(slot) => local::view(w)
+                    .state
+                    .open_slots
+                    .get(&slot)
+                    .and_then(|marks| marks.migrating_to),
+                Refusal::NotOwner => None,
+            };
+            target.map_or(Refused::NotOwner, |group| Refused::Migrated(group.to_string()))
+        })
+    }
+
+    /// Keeps the reply to a request that has not written, for the next receipt.
+    fn keep_reply(&mut self, start: usize, w: &Worker) {
+        let len = w.reply.len() - start;
+        if len > 0 && self.kept.bytes() + len <= MAX_KEPT_REPLY_BYTES {
+            self.kept.push(self.header.number, &w.reply, start);
+        }
+    }
+
+    /// Completes the message that starts at `start`, and moves on to the next request unless this one has to wait.
+    fn finish(
+        &mut self,
+        session: &mut Session,
+        plan: &Plan<'_>,
+        mut flow: Result<Interruption, Refused>,
+        start: ReplyMark,
+        w: &mut Worker,
+    ) -> Interruption {
+        match flow.as_mut().map(Option::as_deref_mut) {
+            Ok(Some(Flow::Wait(_))) => {
+                w.reply.truncate_to(start);
+                return flow.ok()?;
+            }
+            Ok(Some(Flow::Blocked(blocked))) => {
+                w.reply.truncate_to(start);
+                self.report_blocked(session, plan.frame, blocked, w);
+            }
+            Ok(None | Some(Flow::Continue | Flow::Close | Flow::Replica { .. })) => {
+                let len = w
+                    .reply
+                    .len()
+                    .saturating_sub(start.position() + Message::HEADER_BYTES);
+                if w.reply.len() > start.position() {
+                    w.reply.overwrite(start.position(), &Message::Reply.header(len));
+                }
+            }
+            Err(refused) => {
+                w.reply.truncate_to(start);
+                self.refuse(refused, w);
+            }
+        }
+        if session.multi.is_some() {
+            // A transaction that has not run keeps its watched keys only if it will come back.
+            match flow {
+                Ok(_) => session.discard(),
+                Err(_) => session.clear_queue(),
+            }
+        }
+        (self.header, self.queued) = (self.header.next(), 0);
+        flow.ok()?
+    }
+
+    fn report_blocked(
+        &mut self,
+        session: &Session,
+        frame: &Frame<'_>,
+        blocked: &mut BlockedCommand,
+        w: &mut Worker,
+    ) {
+        blocked.timeout_ms = blocked
+            .timeout_ms
+            .map(|ms| ms.saturating_sub(self.header.blocked_ms).max(1));
+        let mut command = Vec::new();
+        if let Some(resolved) = blocked
+            .waiter
+            .frame
+            .frame()
+            .filter(|_| blocked.waiter.first_key().is_some())
+            && !resolved.iter().eq(frame.iter())
+        {
+            wire::write_command(&mut command, &resolved);
+        }
+        let mut message = Vec::new();
+        let report = Blocked {
+            as_of_ms: i64::MIN,
+            command: &command,
+        };
+        session
+            .client
+            .write_message(&mut message, Message::Blocked, &wire::encode(&report));
+        w.reply.raw(&message);
+        let timer = Box::pin(tokio::time::sleep(BLOCKED_REPORT_INTERVAL));
+        self.blocked = Some((Arc::clone(&blocked.waiter), timer));
+    }
+
+    fn refuse(&mut self, refused: &Refused, w: &mut Worker) {
+        let content = wire::encode(refused);
+        w.reply.raw(&Message::Refusal.header(content.len()));
+        w.reply.raw(&content);
+        self.is_skipping = true;
+    }
+}
+
+fn fail(error: &str, w: &mut Worker) -> Result<Interruption, Refused> {
+    w.reply.error(error);
+    w.count_error(error.as_bytes());
+    Ok(None)
+}
+
+/// Returns the digests of the scripts that a request calls: its command's, or those of the session's transaction.
+pub(crate) fn digests<'a>(session: &'a Session, plan: &'a Plan<'a>) -> impl Iterator<Item = Sha> + 'a {
+    let queue = session.multi.iter().flat_map(|multi| &multi.queue);
+    let queue = queue.filter_map(|(entry, frame)| Some((*entry, frame.frame()?)));
+    let commands = queue.chain(plan.found.map(|entry| (entry, *plan.frame)));
+    let calls_digest = |(entry, _): &(&CommandEntry, Frame<'_>)| entry.is(Flags::CALLS_DIGEST);
+    commands
+        .filter(calls_digest)
+        .filter_map(|(_, frame)| parse_sha(frame.get(1)?))
+}

@@ -1,0 +1,263 @@
+//! Opens and accepts links. Each event loop of an entry node has its own link to each node that it uses.
+//!
+//! A request that an entry node has given up on one link must never run later, because the entry node may have repeated
+//! it. Two rules ensure that: a new link replaces the previous one of the same event loop before it is confirmed, and a
+//! link ends when its owner's role changes.
+//!
+//! Must not know: requests, how nodes authenticate.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use holdfast_cluster_consensus::runtime::Admitted;
+use holdfast_cluster_state::state::View;
+use holdfast_cluster_state::{BusAddress, NodeId};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::mux::{Link, PeerClock};
+use crate::{Forwarding, Task, guest, placement};
+
+/// Time for connecting, authenticating and exchanging greetings.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum time between a failed connection attempt and the next.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// Buffer size of a link from this node to itself, in bytes.
+const LOOPBACK_BYTES: usize = 64 << 10;
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// This node's links, by peer and by the entry node's event loop.
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    outbound: Mutex<HashMap<(NodeId, usize), Outbound>>,
+    inbound: Mutex<HashMap<(NodeId, usize), Weak<Link>>>,
+}
+
+#[derive(Debug, Default)]
+struct Outbound {
+    link: Option<Arc<Link>>,
+    is_connecting: bool,
+    /// When and why the last connection attempt failed, unless a later one has succeeded.
+    failure: Option<(Instant, Arc<str>)>,
+}
+
+/// Why there is no link to a node.
+#[derive(Clone, Debug)]
+pub(crate) enum NoLink {
+    /// The first attempt to connect is running.
+    Connecting,
+    /// The last attempt failed for this reason.
+    Failed(Arc<str>),
+}
+
+/// The first message on a link. The answer is the owner's clock, or the reason for a refusal.
+#[derive(Debug, Serialize, Deserialize)]
+struct Greeting {
+    from: String,
+    to: String,
+    lane: usize,
+    clock_ms: i64,
+}
+
+/// Returns the link from event loop number `lane` to `node`.
+///
+/// # Errors
+/// Fails if there is none. It is then opened in the background.
+pub(crate) fn get(forwarding: &Arc<Forwarding>, node: NodeId, lane: usize) -> Result<Arc<Link>, NoLink> {
+    let mut all = forwarding.links.outbound.lock();
+    let outbound = all.entry((node, lane)).or_default();
+    if let Some(link) = outbound.link.as_ref().filter(|link| !link.is_closed()) {
+        return Ok(Arc::clone(link));
+    }
+    let failure = outbound.failure.clone();
+    let is_due = failure
+        .as_ref()
+        .is_none_or(|(at, _)| at.elapsed() >= RECONNECT_DELAY);
+    if is_due
+        && !outbound.is_connecting
+        && let Some(host) = forwarding.host.upgrade()
+    {
+        outbound.is_connecting = true;
+        host.spawn(lane, Box::pin(run_outbound(Arc::clone(forwarding), node, lane)));
+    }
+    Err(failure.map_or(NoLink::Connecting, |(_, why)| NoLink::Failed(why)))
+}
+
+/// Connects to `node`, and runs the link until it fails or the node's role changes. Guests on a former primary are of
+/// no use, and the node may be unable to say so.
+///
+/// Idle clients wait for a link to the owner of slot 0, so a failed attempt to reach that node is repeated.
+async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
+    let cluster = &forwarding.cluster;
+    let role = |view: &View| {
+        view.state
+            .node_group_of(node)
+            .map(|group| (group.id, group.primary == node))
+    };
+    let role_before = role(&cluster.view());
+    let role_changed = || {
+        cluster
+            .view_changed
+            .until(|| (role(&cluster.view()) != role_before).then_some(()))
+    };
+    let connected = tokio::select! {
+        connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(&forwarding, node, lane)) => {
+            connected.unwrap_or_else(|_| Err(io::Error::other("it does not answer")))
+        }
+        () = role_changed() => Err(io::Error::other("its role has changed")),
+    };
+    let (link, failure) = match &connected {
+        Ok((link, _)) => (Some(Arc::clone(link)), None),
+        Err(error) => (None, Some((Instant::now(), Arc::from(error.to_string())))),
+    };
+    let before = {
+        let (view, mut all) = (cluster.view(), forwarding.links.outbound.lock());
+        all.retain(|(node, _), outbound| outbound.is_connecting || view.state.nodes.contains_key(node));
+        all.insert(
+            (node, lane),
+            Outbound {
+                link,
+                is_connecting: false,
+                failure,
+            },
+        )
+    };
+    let is_home = || placement::home(&cluster.view()) == Some(node);
+    match connected {
+        Ok((link, stream)) => {
+            if is_home() {
+                forwarding.announce_home();
+            }
+            tokio::select! {
+                ended = link.run(stream, || forwarding.engine.steady_ms(), |_, _| {}) => {
+                    if let Err(error) = ended {
+                        tracing::info!("The forwarding link to node {node} has ended: {error}");
+                    }
+                }
+                () = role_changed() => {}
+            }
+            link.close();
+        }
+        Err(error) => {
+            if before.is_none_or(|before| before.failure.is_none()) {
+                tracing::warn!("Cannot forward requests to node {node}: {error}");
+            }
+            tokio::time::sleep(RECONNECT_DELAY).await;
+            if is_home() {
+                let _is_connecting = get(&forwarding, node, lane);
+            }
+        }
+    }
+}
+
+async fn connect(
+    forwarding: &Arc<Forwarding>,
+    node: NodeId,
+    lane: usize,
+) -> io::Result<(Arc<Link>, Box<dyn Stream>)> {
+    let view = forwarding.cluster.view();
+    let mut stream: Box<dyn Stream> = if node == view.me {
+        let (near, far) = tokio::io::duplex(LOOPBACK_BYTES);
+        let host = forwarding.host.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        host.spawn(lane, run_inbound(Arc::clone(forwarding), far, lane));
+        Box::new(near)
+    } else {
+        let node = view.state.nodes.get(&node);
+        let node = node.ok_or_else(|| io::Error::other("it has left the cluster"))?;
+        Box::new(forwarding.bus.connect(&BusAddress::from(&node.endpoint)).await?)
+    };
+    let greeting = Greeting {
+        from: view.me.to_string(),
+        to: node.to_string(),
+        lane,
+        clock_ms: forwarding.engine.steady_ms(),
+    };
+    send(&mut stream, &greeting).await?;
+    let answer: Result<i64, String> = receive(&mut stream).await?;
+    let peer_clock = PeerClock {
+        peer_ms: answer.map_err(io::Error::other)?,
+        local_ms: forwarding.engine.steady_ms(),
+    };
+    Ok((Link::new(peer_clock), stream))
+}
+
+/// Serves the links that the bus admits from now on, each on the least busy event loop.
+pub(crate) fn listen(forwarding: &Arc<Forwarding>) {
+    let weak = Arc::downgrade(forwarding);
+    forwarding.bus.accept_with(Box::new(move |mut stream: Admitted| {
+        let Some(forwarding) = weak.upgrade() else { return };
+        let Some(host) = forwarding.host.upgrade() else {
+            return;
+        };
+        host.assign(Box::new(move |lane| {
+            Box::pin(async move {
+                match stream.move_to_this_runtime() {
+                    Ok(()) => run_inbound(forwarding, stream, lane).await,
+                    Err(error) => tracing::warn!("Cannot accept a forwarding link: {error}"),
+                }
+            })
+        }));
+    }));
+}
+
+fn run_inbound(forwarding: Arc<Forwarding>, mut stream: impl Stream + 'static, lane: usize) -> Task {
+    Box::pin(async move {
+        let era = forwarding.engine.gate.era();
+        let greeted = tokio::time::timeout(CONNECT_TIMEOUT, answer_greeting(&forwarding, &mut stream)).await;
+        let Ok(Ok(link)) = greeted else { return };
+        let accept = |channel, opening: &[u8]| guest::accept(&forwarding, channel, opening, era, lane);
+        if let Err(error) = link.run(stream, || forwarding.engine.steady_ms(), accept).await {
+            tracing::debug!(%error, "a forwarding link has ended");
+        }
+        link.close();
+    })
+}
+
+async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl Stream) -> io::Result<Arc<Link>> {
+    let greeting: Greeting = receive(stream).await?;
+    let (view, local_ms) = (forwarding.cluster.view(), forwarding.engine.steady_ms());
+    let from = NodeId::parse(&greeting.from).filter(|from| view.state.nodes.contains_key(from));
+    let Some(from) = from.filter(|_| greeting.to == view.me.as_str()) else {
+        send(
+            stream,
+            &Err::<i64, _>("the node at its address is not in the same cluster, or is another node"),
+        )
+        .await?;
+        return Err(io::ErrorKind::PermissionDenied.into());
+    };
+    let link = Link::new(PeerClock {
+        peer_ms: greeting.clock_ms,
+        local_ms,
+    });
+    let previous = {
+        let mut inbound = forwarding.links.inbound.lock();
+        inbound.retain(|_, link| link.strong_count() > 0);
+        inbound.insert((from, greeting.lane), Arc::downgrade(&link))
+    };
+    if let Some(previous) = previous.as_ref().and_then(Weak::upgrade) {
+        previous.close();
+    }
+    send(stream, &Ok::<_, String>(local_ms)).await?;
+    Ok(link)
+}
+
+async fn send(stream: &mut impl Stream, message: &impl Serialize) -> io::Result<()> {
+    let bytes = crate::wire::encode(message);
+    stream
+        .write_all(&[&(bytes.len() as u16).to_be_bytes()[..], &bytes].concat())
+        .await?;
+    stream.flush().await
+}
+
+async fn receive<T: DeserializeOwned>(stream: &mut impl Stream) -> io::Result<T> {
+    let mut bytes = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut bytes).await?;
+    postcard::from_bytes(&bytes).map_err(|_| io::Error::other("its greeting is invalid"))
+}

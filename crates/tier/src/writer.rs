@@ -1,0 +1,328 @@
+//! Appends records to the newest segment, keeps the segments within their limit, and removes those that are unused.
+//!
+//! Must not know: the keyspace, how a body is made.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use holdfast_storage::cold::{ColdForm, ColdGroup, ColdStore, ColdSweep, ColdValue};
+use parking_lot::Mutex;
+
+use crate::compress::{Dictionary, plain_len};
+use crate::files::SegmentFiles;
+use crate::reads::{ReadPool, SegmentSource};
+use crate::scan::{SegmentScan, Sweep};
+use crate::segment::{MAX_OVERHEAD_BYTES, Segment};
+use crate::stats::{DiskStatus, TierCounters, TierUsage, add};
+
+/// Records are written once this many bytes of them are waiting.
+const FLUSH_BYTES: u64 = 512 << 10;
+/// A new segment gets this fraction of the size of all segments, so that their number grows slowly. Within these bounds,
+/// in bytes, unless the limit of all segments is small.
+const SEGMENT_DIVISOR: u64 = 64;
+const MIN_SEGMENT_BYTES: u64 = 4 << 20;
+const MAX_SEGMENT_BYTES: u64 = 1 << 30;
+/// Only cleaning may use this fraction of the limit, because it must write before it can free a segment.
+const RESERVE_DIVISOR: u64 = 16;
+/// The most bytes that are left free in the file system for cleaning and for other files, besides one segment.
+const MAX_FREE_RESERVE_BYTES: u64 = 256 << 20;
+/// The time after which a refused write is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The time after which a segment that cleaning could not free is cleaned again. It doubles with each attempt.
+const RECLEAN_DELAY: Duration = Duration::from_secs(2);
+const MAX_RECLEAN_DOUBLINGS: u32 = 10;
+
+/// Why a record is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Cooling,
+    Cleaning,
+}
+
+/// The segments. Locks in this struct are never held during I/O.
+#[derive(Debug)]
+pub(crate) struct Disk {
+    files: Box<dyn SegmentFiles>,
+    pub(crate) pool: Arc<ReadPool>,
+    /// Oldest first.
+    segments: Mutex<Vec<ListedSegment>>,
+    /// The sum of the segments' sizes, in bytes.
+    file_bytes: AtomicU64,
+    pub(crate) max_bytes: AtomicU64,
+    /// The limit if none is configured, in bytes.
+    pub(crate) default_max_bytes: u64,
+    pub(crate) encrypts: AtomicBool,
+    pub(crate) status: Mutex<DiskStatus>,
+    counters: Arc<TierCounters>,
+}
+
+#[derive(Debug)]
+struct ListedSegment {
+    segment: Arc<Segment>,
+    group: Arc<ColdGroup>,
+    /// The number of attempts to clean the segment, and the earliest time for the next.
+    cleanings: u32,
+    clean_after: Instant,
+}
+
+/// The right to append records.
+#[derive(Debug, Default)]
+pub(crate) struct Writer {
+    open: Option<OpenSegment>,
+    next_id: u64,
+    /// The size in bytes of the last record that was refused, and the time for the next attempt.
+    refused: Option<(u64, Instant)>,
+}
+
+#[derive(Debug)]
+struct OpenSegment {
+    segment: Arc<Segment>,
+    group: Arc<ColdGroup>,
+    full_bytes: u64,
+}
+
+impl Disk {
+    pub(crate) fn new(
+        files: Box<dyn SegmentFiles>,
+        read_threads: usize,
+        counters: &Arc<TierCounters>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            default_max_bytes: files.free_bytes()? / 2,
+            files,
+            pool: ReadPool::start(read_threads, counters)?,
+            segments: Mutex::default(),
+            file_bytes: AtomicU64::new(0),
+            max_bytes: AtomicU64::new(0),
+            encrypts: AtomicBool::new(false),
+            status: Mutex::new(DiskStatus::Ok),
+            counters: Arc::clone(counters),
+        })
+    }
+
+    /// Adds the figures of the segments to `usage`.
+    pub(crate) fn add_usage(&self, usage: &mut TierUsage) {
+        for listed in self.segments.lock().iter() {
+            usage.segments += 1;
+            usage.disk_values += listed.group.values();
+            usage.live_bytes += listed.group.bytes();
+        }
+        usage.file_bytes = self.file_bytes.load(Relaxed);
+        usage.max_bytes = self.max_bytes.load(Relaxed);
+    }
+
+    /// Starts to scan the segment that should be cleaned next, if any. That is the emptiest, once a third of all bytes
+    /// are garbage or the disk is full. A segment without encryption is cleaned in any case if it should have it.
+    pub(crate) fn start_cleaning(&self) -> Option<SegmentScan> {
+        let is_full = *self.status.lock() == DiskStatus::Full;
+        let (now, encrypts) = (Instant::now(), self.encrypts.load(Relaxed));
+        let mut segments = self.segments.lock();
+        let live_bytes: u64 = segments.iter().map(|listed| listed.group.bytes()).sum();
+        let wants_room = is_full || 3 * live_bytes < 2 * self.file_bytes.load(Relaxed);
+        let live_eighths =
+            |listed: &ListedSegment| 8.0 * listed.group.bytes() as f64 / listed.segment.len().max(1) as f64;
+        let is_due = |listed: &&mut ListedSegment| {
+            let is_exposed = encrypts && !listed.segment.is_encrypted();
+            listed.clean_after <= now && (is_exposed || (wants_room && live_eighths(listed) <= 7.0))
+        };
+        let (_newest, older) = segments.split_last_mut()?;
+        let due = older.iter_mut().filter(is_due);
+        let listed = due.min_by(|a, b| live_eighths(a).total_cmp(&live_eighths(b)))?;
+        listed.clean_after = now + RECLEAN_DELAY * (1 << listed.cleanings.min(MAX_RECLEAN_DOUBLINGS));
+        listed.cleanings += 1;
+        Some(SegmentScan::new(&listed.segment, &listed.group))
+    }
+
+    /// Removes the segments that nothing uses.
+    pub(crate) fn remove_unused(&self) {
+        let is_unused = |listed: &mut ListedSegment| Arc::strong_count(&listed.group) == 1;
+        let unused: Vec<_> = self.segments.lock().extract_if(.., is_unused).collect();
+        for ListedSegment { segment, .. } in unused {
+            if let Err(error) = self.files.remove(segment.id) {
+                tracing::warn!(
+                    segment = segment.id,
+                    "Cannot remove a segment from tier-dir: {error}"
+                );
+            }
+            self.file_bytes.fetch_sub(segment.len(), Relaxed);
+        }
+    }
+
+    fn set_status(&self, status: DiskStatus, reason: &dyn std::fmt::Display) {
+        if std::mem::replace(&mut *self.status.lock(), status) == status {
+            return;
+        }
+        match status {
+            DiskStatus::Ok | DiskStatus::Off => tracing::info!("Values can move to tier-dir again"),
+            DiskStatus::Full | DiskStatus::Failing => tracing::warn!(
+                "No more values can move to tier-dir: {reason}. Until that changes, maxmemory-policy applies"
+            ),
+        }
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        self.pool.close();
+    }
+}
+
+impl ColdStore for Disk {
+    fn sweep(&self) -> Box<dyn ColdSweep> {
+        let weak = |listed: &ListedSegment| (Arc::downgrade(&listed.segment), Arc::downgrade(&listed.group));
+        Box::new(Sweep {
+            segments: self.segments.lock().iter().rev().map(weak).collect(),
+            scan: None,
+            record: None,
+            counters: Arc::clone(&self.counters),
+        })
+    }
+}
+
+impl Writer {
+    /// Returns `false` if [`Self::append`] is certain to refuse.
+    pub(crate) fn may_append(&self, purpose: Purpose) -> bool {
+        purpose == Purpose::Cleaning
+            || self
+                .refused
+                .is_none_or(|(_, retry_at)| retry_at <= Instant::now())
+    }
+
+    /// Appends a record, and returns the value that refers to it. Returns `None` if the disk is full or failing.
+    pub(crate) fn append(
+        &mut self,
+        disk: &Disk,
+        (key, form, body): (&[u8], ColdForm, &[u8]),
+        dictionary: &Arc<Dictionary>,
+        purpose: Purpose,
+    ) -> Option<ColdValue> {
+        let bytes = (key.len() + body.len() + MAX_OVERHEAD_BYTES) as u64;
+        let open = self.prepare(disk, bytes, dictionary, purpose)?;
+        let place = open.segment.append(key, body);
+        disk.file_bytes.fetch_add(place.len as u64, Relaxed);
+        // After a failure the record is read from memory, and the next call repeats the write and reports the error.
+        let _repeated = open.flush_if_due(disk);
+        Some(ColdValue::new(
+            key,
+            &open.group,
+            form,
+            &place.encode(plain_len(body)),
+        ))
+    }
+
+    /// Checks whether a disk that was full or failing can be used again, and lets go of an unused or exposed segment.
+    pub(crate) fn maintain(&mut self, disk: &Disk, dictionary: &Arc<Dictionary>) {
+        let (bytes, is_due) = self
+            .refused
+            .map_or((0, false), |(bytes, at)| (bytes, at <= Instant::now()));
+        let is_exposed = |open: &OpenSegment| disk.encrypts.load(Relaxed) && !open.segment.is_encrypted();
+        let newest_is_exposed = || {
+            disk.segments
+                .lock()
+                .last()
+                .is_some_and(|last| !last.segment.is_encrypted())
+        };
+        let must_replace = self
+            .open
+            .as_ref()
+            .map_or(disk.encrypts.load(Relaxed) && newest_is_exposed(), is_exposed);
+        self.open
+            .take_if(|open| open.group.values() == 0 && open.segment.len() > 0);
+        if is_due || (must_replace && self.refused.is_none()) {
+            self.prepare(disk, bytes, dictionary, Purpose::Cooling);
+        }
+    }
+
+    /// Returns a segment that has room for `bytes`, and updates the status of the disk.
+    fn prepare(
+        &mut self,
+        disk: &Disk,
+        bytes: u64,
+        dictionary: &Arc<Dictionary>,
+        purpose: Purpose,
+    ) -> Option<&OpenSegment> {
+        if let Err(error) = self.make_room(disk, bytes, dictionary, purpose) {
+            let status = match error.kind() {
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => DiskStatus::Full,
+                _ => DiskStatus::Failing,
+            };
+            add(
+                &disk.counters.write_errors,
+                usize::from(error.raw_os_error().is_some()),
+            );
+            disk.set_status(status, &error);
+            self.refused = Some((bytes, Instant::now() + RETRY_DELAY));
+            return None;
+        }
+        if purpose == Purpose::Cooling && self.refused.take().is_some() {
+            disk.set_status(DiskStatus::Ok, &"");
+        }
+        self.open.as_ref()
+    }
+
+    fn make_room(
+        &mut self,
+        disk: &Disk,
+        bytes: u64,
+        dictionary: &Arc<Dictionary>,
+        purpose: Purpose,
+    ) -> io::Result<()> {
+        let full = |reason| Err(io::Error::new(ErrorKind::StorageFull, reason));
+        let (file_bytes, max_bytes) = (disk.file_bytes.load(Relaxed), disk.max_bytes.load(Relaxed));
+        // Cleaning frees more than it writes. It may also exceed the limit, which may have been lowered.
+        if purpose == Purpose::Cooling && file_bytes + bytes > max_bytes - max_bytes / RESERVE_DIVISOR {
+            return full("it has reached tier-max-size");
+        }
+        let encrypts = disk.encrypts.load(Relaxed);
+        if let Some(open) = &self.open {
+            let segment = &open.segment;
+            let fits = Arc::ptr_eq(&segment.dictionary, dictionary) && segment.is_encrypted() == encrypts;
+            if fits && segment.len() < open.full_bytes {
+                return open.flush_if_due(disk);
+            }
+            open.flush(disk)?;
+            self.open = None;
+        }
+        let min_bytes = MIN_SEGMENT_BYTES.min(max_bytes / SEGMENT_DIVISOR).max(1);
+        let full_bytes = (file_bytes / SEGMENT_DIVISOR).clamp(min_bytes, MAX_SEGMENT_BYTES);
+        let reserve = (max_bytes / RESERVE_DIVISOR).min(MAX_FREE_RESERVE_BYTES) + 2 * full_bytes;
+        if purpose == Purpose::Cooling && disk.files.free_bytes()? < reserve + bytes {
+            return full("its file system is nearly full");
+        }
+        self.next_id += 1;
+        let file = disk.files.create(self.next_id)?;
+        let segment = Arc::new(Segment::new(self.next_id, file, Arc::clone(dictionary), encrypts));
+        let group = ColdGroup::new(SegmentSource(Arc::clone(&segment), Arc::clone(&disk.pool)), true);
+        disk.segments.lock().push(ListedSegment {
+            segment: Arc::clone(&segment),
+            group: Arc::clone(&group),
+            cleanings: 0,
+            clean_after: Instant::now(),
+        });
+        self.open = Some(OpenSegment {
+            segment,
+            group,
+            full_bytes,
+        });
+        Ok(())
+    }
+}
+
+impl OpenSegment {
+    fn flush_if_due(&self, disk: &Disk) -> io::Result<()> {
+        match self.segment.unwritten_bytes() as u64 >= FLUSH_BYTES {
+            true => self.flush(disk),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&self, disk: &Disk) -> io::Result<()> {
+        let unpadded = self.segment.unwritten_bytes();
+        let written = self.segment.flush()?;
+        add(&disk.file_bytes, written - unpadded);
+        add(&disk.counters.written_bytes, written);
+        Ok(())
+    }
+}

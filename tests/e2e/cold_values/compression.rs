@@ -1,0 +1,102 @@
+//! Tests `value-compression`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use holdfast_tests::ask;
+use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::wait::wait_until;
+
+use super::{KEYS, MAXMEMORY, fill, tier, verify};
+
+fn compressing() -> Options {
+    Options::new().threads(2).directive("value-compression", "yes")
+}
+
+#[test]
+fn small_values_shrink_with_a_dictionary_once_they_are_idle() -> Result<()> {
+    const SESSIONS: u64 = 2000;
+    let session = |n: u64| {
+        let (user, token) = (n * 7919, n.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        format!(
+            r#"{{"user_id":{user},"token":"{token:x}","locale":"en-GB","roles":["reader","writer"],"theme":"dark","signed_in_with":"password","cart":[]}}"#
+        )
+    };
+    let server = Server::start(Role::Subject, &compressing())?;
+    let client = &mut server.connect()?;
+    let commands: Vec<_> = (0..SESSIONS)
+        .map(|n| vec!["SET".to_owned(), format!("s{n}"), session(n)])
+        .collect();
+    client.pipeline(&commands)?;
+    let digest = ask::digest(client)?;
+    assert_eq!(tier(client, "packed_values")?, 0);
+    client.text(&["CONFIG", "SET", "value-compression-idle", "0"])?;
+    wait_until(
+        "all are packed",
+        || Ok(tier(client, "packed_values")? == SESSIONS),
+    )?;
+    assert!(tier(client, "packed_bytes")? < SESSIONS * session(1).len() as u64 / 2);
+    client.text(&["CONFIG", "SET", "value-compression", "no"])?;
+    assert_eq!(ask::digest(client)?, digest);
+    assert_eq!(client.text(&["GET", "s7"])?, session(7));
+    client.text(&["FLUSHALL"])?;
+    wait_until("all are freed", || Ok(tier(client, "packed_bytes")? == 0))
+}
+
+#[test]
+fn a_file_larger_than_memory_loads_and_reading_it_all_keeps_it_packed() -> Result<()> {
+    let source = Server::subject()?;
+    fill(&mut source.connect()?, 0..KEYS, 0)?;
+    source.connect()?.text(&["SAVE"])?;
+    let options = compressing()
+        .directive("command-memory-limit", "1mb")
+        .directive("maxmemory", &MAXMEMORY.to_string());
+    let server = Server::start(Role::Subject, &options.files_of(source.dir()))?;
+    let client = &mut server.connect()?;
+    verify(client, 0..KEYS, 0)?;
+    assert!(ask::counted_bytes(client)? <= MAXMEMORY);
+    let mget: Vec<_> = ["MGET".to_owned()]
+        .into_iter()
+        .chain((0..KEYS).map(|key| format!("k{key}")))
+        .collect();
+    assert!(client.call(&mget)?.is_error());
+    fill(client, 0..1, 1)
+}
+
+#[test]
+fn scan_cursors_survive_a_round_trip() -> Result<()> {
+    let server = Server::start(
+        Role::Subject,
+        &compressing().directive("cool-after-every-command", "yes"),
+    )?;
+    let client = &mut server.connect()?;
+    for (add, scan, width) in [("SADD", "SSCAN", 1), ("HSET", "HSCAN", 2), ("ZADD", "ZSCAN", 2)] {
+        let members = (0..1000).flat_map(|n| [n.to_string(), format!("m{n}")].into_iter().skip(2 - width));
+        client.call(
+            &[add.to_owned(), add.to_owned()]
+                .into_iter()
+                .chain(members)
+                .collect::<Vec<_>>(),
+        )?;
+        let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+        loop {
+            let lines = client.call(&[scan, add, &cursor, "COUNT", "50"])?;
+            let parts = lines.elements().context("an array")?;
+            let items = parts[1].elements().context("an array")?;
+            seen.extend(
+                items
+                    .iter()
+                    .filter_map(|item| item.text())
+                    .filter(|item| item.starts_with('m'))
+                    .map(str::to_owned),
+            );
+            cursor = parts[0].text().context("a cursor")?.to_owned();
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert_eq!(seen.len(), 1000, "{scan}");
+    }
+    assert_eq!(tier(client, "packed_values")?, 3);
+    Ok(())
+}
