@@ -120,11 +120,11 @@ pub fn run_products(plans: &[Plan], only: &str, search_timeout_ms: u64) -> Resul
 }
 
 impl Row {
-    /// Returns `true` if a command of [`run_products`] has evicted a key, has timed out, or has made the server grow by
+    /// Returns `true` if a command of [`run_products`] has evicted a key, was too slow, or has made the server grow by
     /// more than its `maxmemory`.
     pub fn exceeds_budgets(&self) -> bool {
         self.ours.evicted_keys > 0
-            || self.ours.timed_out()
+            || self.ours.is_too_slow()
             || self.ours.peak_mb > PRODUCTS_MAXMEMORY_MB as f64
     }
 }

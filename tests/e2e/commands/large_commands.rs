@@ -1,17 +1,17 @@
-//! Checks how long a large command delays other clients. The delay must grow roughly linearly with the number of
-//! arguments: 100 times as many arguments must not cause much more than 100 times the delay.
+//! Checks the cost of large commands. It must grow roughly linearly with the number of arguments. The tests judge CPU
+//! time, because other tests keep the machine busy. `bench large-commands` measures how long other clients wait.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::large_commands::{Plan, Row, Selection, run, run_products};
 
-/// Measured delays shorter than this (in ms) are always accepted, because they may be noise from a busy machine.
+/// CPU times shorter than this (in ms) are always accepted, because they may include background work.
 const FLOOR_MS: f64 = 2_000.0;
-/// Tolerance factor. The measured delay may be this many times longer than linear growth would predict.
+/// Tolerance factor. The CPU time may be this many times longer than linear growth would predict.
 const MAX_GROWTH_RATIO: f64 = 10.0;
 
 #[test]
 #[ignore = "slow"]
-fn waits_grow_with_the_arguments() -> Result<()> {
+fn cpu_time_grows_linearly_with_the_arguments() -> Result<()> {
     let selection = Selection {
         every_command: false,
         plans: Plan::GROWTH,
@@ -23,8 +23,8 @@ fn waits_grow_with_the_arguments() -> Result<()> {
     for rows in rows.chunks(2) {
         let [few, many] = rows else { continue };
         let growth = (many.plan.repetitions / few.plan.repetitions) as f64;
-        if many.ours.timed_out()
-            || many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MAX_GROWTH_RATIO)
+        if many.ours.is_too_slow()
+            || many.ours.cpu_ms > FLOOR_MS.max(few.ours.cpu_ms * growth * MAX_GROWTH_RATIO)
         {
             wrong.push(describe(few, many));
         }
@@ -66,6 +66,6 @@ fn products_of_sizes_stay_within_the_budgets() -> Result<()> {
 fn describe(few: &Row, many: &Row) -> String {
     format!(
         "{}: {:.0} ms with {} arguments, {:.0} ms with {}",
-        few.line, few.ours.held_ms, few.plan.repetitions, many.ours.held_ms, many.plan.repetitions
+        few.line, few.ours.cpu_ms, few.plan.repetitions, many.ours.cpu_ms, many.plan.repetitions
     )
 }

@@ -9,13 +9,18 @@ use anyhow::{Context, Result, ensure};
 
 use super::products;
 use crate::ask;
+use crate::bench::cpu::cpu_ns;
 use crate::client::Client;
 use crate::reply::encode_command;
 use crate::server::{Options, Role, Server};
 use crate::words;
 
-/// Timeout for one command. After a timeout, a fresh server is started.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for one command. After a timeout, a fresh server is started. A busy machine can be ten times slower.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// The most CPU time that one command may take, in ms.
+const MAX_CPU_MS: f64 = 20_000.0;
+/// The pause between two probes, so that they add little to the CPU time.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// A marker for the end of a command's replies. The test sends PING with this argument right after the command.
 const END_MARK: &str = "end-of-replies";
 
@@ -61,6 +66,8 @@ pub struct Cost {
     pub held_ms: f64,
     /// Time in ms from sending the last byte of the command until the whole reply has arrived.
     pub took_ms: f64,
+    /// CPU time of the server meanwhile, in ms. Unlike the other times, it hardly depends on the machine's load.
+    pub cpu_ms: f64,
     /// Peak growth of the resident set, in MB.
     pub peak_mb: f64,
     /// Number of keys that were evicted while the command ran, or because of it.
@@ -71,6 +78,11 @@ impl Cost {
     /// Returns `true` if the command timed out. Its real cost is then unknown.
     pub fn timed_out(&self) -> bool {
         self.took_ms >= COMMAND_TIMEOUT.as_secs_f64() * 1000.0
+    }
+
+    /// Returns `true` if the command timed out or took more than 20 s of CPU time.
+    pub fn is_too_slow(&self) -> bool {
+        self.timed_out() || self.cpu_ms > MAX_CPU_MS
     }
 }
 
@@ -96,7 +108,7 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     encode_command(&command, &mut bytes);
     encode_command(&["PING", END_MARK], &mut bytes);
     let mut stream = TcpStream::connect(server.address())?;
-    let done = AtomicBool::new(false);
+    let (done, cpu_before) = (AtomicBool::new(false), cpu_ns(server.pid())?);
     let (reply, took, held) = std::thread::scope(|scope| -> Result<_> {
         let mut other = server.connect()?;
         other.set_timeout(COMMAND_TIMEOUT);
@@ -106,9 +118,11 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
         let reply = exchange(&mut stream, &bytes);
         let took = began.elapsed();
         done.store(true, Ordering::Relaxed);
+        prober.thread().unpark();
         let held = prober.join().expect("the prober does not panic");
         Ok((reply, took, held))
     })?;
+    let cpu_ms = (cpu_ns(server.pid())? - cpu_before) as f64 / 1e6;
     let peak = peak_bytes(server.pid())?;
     let failed = reply.as_ref().map_or(true, |kind| *kind == b'-');
     let mut evicted_keys = 0;
@@ -122,6 +136,7 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
         evicted_keys,
         held_ms: held.as_secs_f64() * 1000.0,
         took_ms: took.as_secs_f64() * 1000.0,
+        cpu_ms,
         peak_mb: peak.saturating_sub(before) as f64 / 1e6,
     })
 }
@@ -157,6 +172,7 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
         if last || answered.is_err() {
             return longest;
         }
+        std::thread::park_timeout(PROBE_INTERVAL);
     }
 }
 
