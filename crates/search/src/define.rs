@@ -185,7 +185,8 @@ fn delete_keys(
 ) -> ServerResult {
     if !request.may_wait() {
         let deletion = KeyDeletion::new(index, service.engine.keyspace.shard_count());
-        request.with_shards(&ShardSet::All, |locked, w| deletion.run_locked(locked, w));
+        let deleted = request.with_shards(&ShardSet::All, |locked, w| deletion.run_locked(locked, w));
+        deleted.map_err(|error| ServerError(error.to_string()))?;
         return request.ok();
     }
     // Another thread logs the deletions, so a following WAIT must wait for the whole log.

@@ -9,12 +9,15 @@ use holdfast_engine::cold::command::read_keys;
 use holdfast_engine::execute;
 use holdfast_engine::worker::Worker;
 use holdfast_search_index::SourceDocument;
+use holdfast_storage::cold::ColdError;
+use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::Locked;
 
 use crate::jobs::{JobProgress, SearchJob};
 use crate::keeper::CatalogKeeper;
 use crate::live::{BEFORE_ANY_EXPIRY_MS, INDEXED_DB, LiveIndex, find_entry};
 use crate::progress::ShardCursor;
+use crate::reader::has_indexed_type;
 
 /// Maximum number of keys that one step deletes.
 const KEYS_PER_STEP: usize = 64;
@@ -30,6 +33,9 @@ pub enum DeletionInterrupted {
     /// The database was flushed, swapped or reloaded, so its current keys no longer belong to the index.
     #[error("ERR The index was dropped, but the database was replaced before all keys were deleted")]
     DataReplaced,
+    /// A value cannot be read from disk, so it is unknown whether the index covers its key. The other keys are deleted.
+    #[error("{0}. The index was dropped, but such keys were not deleted")]
+    Unreadable(ColdError),
 }
 
 /// The progress of deleting the keys of one index.
@@ -39,6 +45,8 @@ pub(crate) struct KeyDeletion {
     /// True if the index was fully built when the deletion began.
     is_complete: bool,
     cursor: ShardCursor,
+    /// The error of the last key that was kept because its value could not be read.
+    read_error: Option<ColdError>,
 }
 
 /// A background job that runs a [`KeyDeletion`].
@@ -55,17 +63,29 @@ impl KeyDeletion {
             is_complete: index.build.is_complete(),
             index,
             cursor: ShardCursor::new(0, 1, shards),
+            read_error: None,
         }
     }
 
     /// Deletes all keys at once. The caller holds all shards.
-    pub(crate) fn run_locked(mut self, locked: &mut Locked<'_>, w: &mut Worker) {
+    pub(crate) fn run_locked(
+        mut self,
+        locked: &mut Locked<'_>,
+        w: &mut Worker,
+    ) -> Result<(), DeletionInterrupted> {
         while self.cursor.shard.is_some() {
             let keys = self.next_keys(locked);
             let keys = self.keep_indexed(keys, w);
             self.delete(&keys, locked, w);
             self.cursor.advance();
         }
+        self.result()
+    }
+
+    fn result(&self) -> Result<(), DeletionInterrupted> {
+        self.read_error
+            .map(DeletionInterrupted::Unreadable)
+            .map_or(Ok(()), Err)
     }
 
     /// Returns the next batch of keys that match the index's prefixes. The caller must have locked the cursor's shard.
@@ -93,13 +113,17 @@ impl KeyDeletion {
     }
 
     /// Deletes the keys that the index still covers. A client may have replaced a key since the index was dropped.
-    fn delete(&self, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker) {
+    fn delete(&mut self, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker) {
         let keyspace = locked.keyspace();
         let fits =
             |document: &SourceDocument<'_>| self.is_complete || self.index.documents().accepts(document);
         let is_covered = |key: &&[u8]| {
             let entry = find_entry(locked, key, keyspace.hash(key)).filter(|_| !keyspace.hidden.has(key));
-            entry.and_then(|entry| self.index.with_document(entry, BEFORE_ANY_EXPIRY_MS, fits)) == Some(true)
+            let check = |entry: &Entry| self.index.with_document(entry, BEFORE_ANY_EXPIRY_MS, fits);
+            let entry = entry.filter(|entry| has_indexed_type(&self.index.definition, entry));
+            let checked = entry.map_or(Ok(None), |entry| entry.with_loaded(check));
+            self.read_error = checked.err().or(self.read_error);
+            checked == Ok(Some(true))
         };
         let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).filter(is_covered).collect();
         if !keys.is_empty() {
@@ -143,7 +167,7 @@ impl<F: FnOnce(Result<(), DeletionInterrupted>) + Send> SearchJob for DeletionJo
     fn step(&mut self, w: &mut Worker) -> JobProgress {
         let result = match self.deletion.step(w, &self.keeper) {
             Ok(progress @ (JobProgress::Running | JobProgress::Waiting)) => return progress,
-            Ok(JobProgress::Done) => Ok(()),
+            Ok(JobProgress::Done) => self.deletion.result(),
             Err(error) => Err(error),
         };
         if let Some(report) = self.report.take() {

@@ -171,7 +171,7 @@ impl DocumentReader {
 }
 
 /// Returns `true` if the value has the type that the index covers. The value may be cold.
-fn has_indexed_type(definition: &IndexDefinition, entry: &Entry) -> bool {
+pub(crate) fn has_indexed_type(definition: &IndexDefinition, entry: &Entry) -> bool {
     entry.kind()
         == match definition.key_type {
             IndexedType::Hash => Kind::Hash,

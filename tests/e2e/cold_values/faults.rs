@@ -68,6 +68,18 @@ fn a_lost_value_is_an_error_for_its_readers_and_never_nil() -> Result<()> {
 }
 
 #[test]
+fn dropping_an_index_with_its_keys_reports_those_that_cannot_be_read() -> Result<()> {
+    let (server, mut client) = super::all_on_disk()?;
+    for line in ["FT.CREATE i SCHEMA f TAG", "HSET document f v"] {
+        ask::text(&mut client, line)?;
+    }
+    fill(&mut client, 0..50, 0)?;
+    truncate_segments(&server)?;
+    assert!(reply(&mut client, "FT.DROPINDEX i DD")?.contains("such keys were not deleted"));
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_has_lost_a_value_synchronizes_again() -> Result<()> {
     let primary = Server::start(
         Role::Subject,
