@@ -2,6 +2,7 @@
 
 mod compression;
 mod disk;
+mod durable;
 mod faults;
 
 use anyhow::{Result, ensure};

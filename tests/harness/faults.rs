@@ -208,6 +208,11 @@ impl Failing {
         self.detach()
     }
 
+    /// Ends the tracer of a server that is dead, or is about to be killed. It would wait for ever to detach from a dead one.
+    pub fn abandon(mut self) {
+        let _gone_already = self.tracer.kill().and_then(|()| self.tracer.wait());
+    }
+
     fn detach(&mut self) -> Result<()> {
         // strace detaches on SIGTERM. SIGKILL would leave the server stopped.
         if self.tracer.try_wait()?.is_none() {

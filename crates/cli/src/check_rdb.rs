@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_persistence_files::fs::Fs;
 use holdfast_rdb::EncodingLimits;
-use holdfast_rdb::file::{FileReader, RdbItem};
+use holdfast_rdb::file::{FileReader, RdbItem, References};
 
 use crate::cli::CheckRdb;
 use crate::files::{at, file_system};
@@ -58,7 +58,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
         .duration_since(UNIX_EPOCH)
         .map_or(0, |time| time.as_millis() as i64);
     let mut reader = match FileReader::new(file, &EncodingLimits::default(), true) {
-        Ok(reader) => reader,
+        Ok(reader) => reader.with_references(References::Skip),
         Err(error) => return damaged(out, 0, 0, &error.to_string(), &Summary::default()),
     };
     if let Some(codec) = reader.codec() {
@@ -71,7 +71,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
     let (mut summary, mut progress) = (Summary::default(), ProgressReporter::new(len));
     let (mut database, mut last_aux) = (None, None);
     loop {
-        let before = reader.offset();
+        let (before, references) = (reader.offset(), reader.references());
         let item = match reader.next_item() {
             Ok(Some(item)) => item,
             Ok(None) => break,
@@ -95,6 +95,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
                 writeln!(out, "[offset {before}] Skipping {content} of a module")?;
             }
             RdbItem::Function(_) => summary.functions += 1,
+            RdbItem::Record(_) if reader.references() > references => {}
             RdbItem::Record(record) => {
                 if database.replace(record.db) != Some(record.db) {
                     writeln!(out, "[offset {before}] Selecting DB ID {}", record.db)?;
@@ -119,6 +120,13 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
     }
     writeln!(out, "[offset {end}] \\o/ RDB looks OK! \\o/")?;
     write_counts(out, &summary)?;
+    if reader.references() > 0 {
+        let keys = reader.references();
+        writeln!(
+            out,
+            "[info] {keys} more keys have their values in tier-dir, which were not checked"
+        )?;
+    }
     summary.write(out)?;
     Ok(Checked::Whole {
         end: stored_end,

@@ -831,12 +831,16 @@ table! {
         "Idle seconds before sending TCP keepalive probes; 0 disables them.");
     TierDir, tier_dir: Option<PathBuf> => Directive::new("tier-dir", PATH, "",
         "Directory to which rarely used values move when memory is short; empty disables this. Needs `maxmemory`.").fixed();
+    TierDurable, tier_durable: bool => Directive::new("tier-durable", BOOL, "no",
+        "Let an AOF rewrite refer to the values in `tier-dir` instead of copying them. A start then needs both directories.");
     TierMaxSize, tier_max_size: u64 => Directive::new("tier-max-size", MEMORY_U64, "0",
         "Limit of the files in `tier-dir`, in bytes; 0 means half of the space that is free at the start.");
     TierReadThreads, tier_read_threads: usize => Directive::new("tier-read-threads", count(1, 128), "16",
         "Number of values that are read from `tier-dir` at the same time.").fixed();
     TierReadTimeout, tier_read_timeout: Duration => Directive::new("tier-read-timeout", millis(1, INT_MAX), "1000",
         "Milliseconds after which a read from `tier-dir` fails with IOERR.");
+    TierSkipUnreadable, tier_skip_unreadable: bool => Directive::new("tier-skip-unreadable", BOOL, "no",
+        "At startup, skip the commands of the AOF whose values cannot be read from `tier-dir`. Their writes are lost.");
     Timeout, idle_timeout_s: i64 => Directive::new("timeout", int(0, INT_MAX), "0",
         "Seconds after which an idle client is disconnected; 0 disables the timeout.");
     TlsAuthClients, tls_auth_clients: TlsAuthClients => Directive::new("tls-auth-clients", choice(), "yes",

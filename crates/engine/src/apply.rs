@@ -498,11 +498,16 @@ impl Applier {
             no_touch: false,
             known: &[],
         };
-        let w = &mut self.w;
-        w.command.issuer.client_id = 0;
-        w.command.issuer.tracker = None;
-        let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(&frame), locked);
-        self.check_reply(entry)
+        self.w.command.issuer.client_id = 0;
+        self.w.command.issuer.tracker = None;
+        loop {
+            let _never_waits =
+                execute::run_locked(&mut self.w, &caller, entry, handler, Args::new(&frame), locked);
+            match self.check_reply(entry) {
+                Err(ApplyError::Unreadable(text)) if self.should_retry(&text) => {}
+                result => return result,
+            }
+        }
     }
 
     fn run_server(

@@ -126,6 +126,7 @@ fn run(engine: &Engine) {
             pack_after: config
                 .value_compression()
                 .then(|| config.value_compression_idle()),
+            is_loading: engine.is_loading(),
             access: engine.access_policy(),
             now_ms: engine.now_ms(),
         };

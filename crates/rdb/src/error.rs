@@ -77,6 +77,9 @@ pub enum RdbError {
     /// A pending stream entry has no consumer, or a consumer owns an entry that is not pending.
     #[error("pending entries do not match their consumers")]
     Pending,
+    /// A reference to a value on disk names no segment, or no type.
+    #[error("invalid reference to a value in tier-dir")]
+    Reference,
     /// A value that exceeds the size limit.
     #[error("a value of more than {0} bytes")]
     TooLarge(usize),

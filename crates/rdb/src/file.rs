@@ -14,6 +14,7 @@
 
 mod raw;
 mod read;
+mod references;
 mod stage;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ mod write;
 
 pub use raw::{Decoded, Raw, RawBatch, RawValue};
 pub use read::{FileError, FileReader, RdbItem, RdbRecord};
+pub use references::{OpenSegments, References};
 pub use write::{Clocks, FileWriter};
 
 /// Number of bytes that [`is_snapshot`] needs.
@@ -33,6 +35,9 @@ pub fn is_snapshot(beginning: &[u8]) -> bool {
 }
 
 mod op {
+    /// Our own opcodes. See [`super::references`].
+    pub const SEGMENTS: u8 = 0xE0;
+    pub const REFERENCE: u8 = 0xE1;
     /// Lists the slots that were being imported when the file was saved. This opcode comes from Valkey.
     pub const SLOT_IMPORT: u8 = 0xF3;
     /// A size hint: slot number, key count and expiring key count.

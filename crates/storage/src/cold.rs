@@ -126,7 +126,8 @@ impl ColdGroup {
     }
 }
 
-/// The types and encodings that can go cold. Vector sets are missing, because loading one rebuilds its graph.
+/// The types and encodings that can go cold. Vector sets are missing, because loading one rebuilds its graph. Files
+/// store the indexes (ADR 0073), so new forms go at the end.
 const FORMS: [(Kind, &str); 15] = [
     (Kind::String, "embstr"),
     (Kind::String, "raw"),
@@ -153,6 +154,8 @@ const STREAM_FEATURES: [(u8, DataFeature); 2] = [
 ];
 /// Set in the code if the length takes four bytes instead of two.
 const WIDE_LENGTH: u8 = 0x40;
+/// The form and the place of a value on disk take at most this many bytes.
+const MAX_STUB_BYTES: usize = 13;
 
 /// What stays known about a cold value without loading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,6 +225,14 @@ impl ColdValue {
         Self(Entry::new_cold(key, group, &bytes, None))
     }
 
+    /// Reverses [`ColdRef::stub`]. Returns `None` if `stub` does not start with a valid form.
+    pub fn from_stub(key: &[u8], group: &Arc<ColdGroup>, stub: &[u8]) -> Option<Self> {
+        let code = *stub.first()?;
+        let is_valid = usize::from(code & FORM_MASK) < FORMS.len()
+            && (ColdForm::size(code)..=MAX_STUB_BYTES).contains(&stub.len());
+        is_valid.then(|| Self(Entry::new_cold(key, group, stub, None)))
+    }
+
     /// Borrows the value.
     pub fn as_ref(&self) -> ColdRef<'_> {
         ColdRef(&self.0)
@@ -257,6 +268,11 @@ impl<'a> ColdRef<'a> {
     pub fn data(self) -> &'a [u8] {
         let bytes = self.0.cold_parts().1;
         &bytes[ColdForm::size(bytes[0])..]
+    }
+
+    /// Returns the form and the data, as an AOF stores them for a value on disk.
+    pub fn stub(self) -> &'a [u8] {
+        self.0.cold_parts().1
     }
 
     /// Returns `false` if the value is packed.

@@ -36,6 +36,7 @@ pub use items::{Element, KeyMeta, SnapshotError};
 pub use pressure::{Pressure, PressureWatcher};
 pub use walker::Walker;
 
+use crate::cold::ColdRef;
 use crate::encoding::entry::Entry;
 use crate::keyspace::Shard;
 use crate::value::{Kind, ValueRef};
@@ -46,7 +47,11 @@ pub trait SnapshotSink {
     fn wants(&self, _key: &[u8]) -> bool {
         true
     }
-    /// Writes a whole value, which is never cold.
+    /// Returns `true` if the sink can write this value without loading it.
+    fn accepts_cold(&self, _cold: ColdRef<'_>) -> bool {
+        false
+    }
+    /// Writes a whole value. It is cold only if [`Self::accepts_cold`] allows that.
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>);
     /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. The elements of a set or hash
     /// then arrive in arbitrary order, and expired hash fields are included. The elements of a sorted set arrive in

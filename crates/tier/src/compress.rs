@@ -38,7 +38,10 @@ const MAX_NEW_SIZE: f64 = 0.95;
 
 /// What is needed to decompress the values of one period. The first period has no trained dictionary.
 #[derive(Default)]
-pub(crate) struct Dictionary(Option<DDict<'static>>);
+pub(crate) struct Dictionary {
+    bytes: Vec<u8>,
+    prepared: Option<DDict<'static>>,
+}
 
 impl std::fmt::Debug for Dictionary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -47,6 +50,20 @@ impl std::fmt::Debug for Dictionary {
 }
 
 impl Dictionary {
+    /// Returns `None` unless `bytes` is a trained dictionary, or empty.
+    pub(crate) fn new(bytes: Vec<u8>) -> Option<Self> {
+        let prepared = match bytes.is_empty() {
+            true => None,
+            false => Some(DDict::try_create(&bytes)?),
+        };
+        Some(Self { bytes, prepared })
+    }
+
+    /// Returns the bytes that were given to [`Self::new`].
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Calls `f` with the plain bytes of a body.
     pub(crate) fn with_plain<R>(&self, body: &[u8], f: impl FnOnce(&[u8]) -> R) -> Result<R, ColdError> {
         thread_local! {
@@ -56,7 +73,7 @@ impl Dictionary {
             return Ok(f(plain));
         }
         let mut plain = Vec::with_capacity(plain_len(body));
-        let done = CONTEXT.with_borrow_mut(|context| match &self.0 {
+        let done = CONTEXT.with_borrow_mut(|context| match &self.prepared {
             Some(dictionary) => context.decompress_using_ddict(&mut plain, body, dictionary),
             None => context.decompress(&mut plain, body),
         });
@@ -131,6 +148,16 @@ impl Compressor {
         &self.dictionary
     }
 
+    /// Continues with the dictionaries of an earlier run, oldest first, so that restarts do not add to their number.
+    pub(crate) fn resume(&mut self, dictionaries: &[Arc<Dictionary>]) {
+        if let Some((newest, older)) = dictionaries.split_last()
+            && self.context.is_none()
+        {
+            self.earlier = older.iter().map(Arc::downgrade).collect();
+            self.dictionary = Arc::clone(newest);
+        }
+    }
+
     /// Returns the body for `plain`. It is compressed if that saves an eighth. A call that trains takes up to a second.
     pub(crate) fn compress(&mut self, plain: &[u8], counters: &TierCounters) -> Vec<u8> {
         if let Some(samples) = &mut self.samples {
@@ -142,7 +169,8 @@ impl Compressor {
                 (self.samples, self.window, self.reference) = (None, (0, 0), None);
             }
         }
-        let frame = frame_of(self.context.get_or_insert_with(|| context_for(&[])), plain);
+        let context = (self.context).get_or_insert_with(|| context_for(&self.dictionary.bytes));
+        let frame = frame_of(context, plain);
         let frame = frame.filter(|frame| frame.len() <= plain.len() - plain.len() / 8);
         let body = frame.unwrap_or_else(|| plain_body(plain));
         add(&counters.compress_in_bytes, plain.len());
@@ -194,14 +222,16 @@ impl Compressor {
             samples.map(size).sum::<usize>() as f64
         };
         let mut context = context_for(&trained);
-        let current = self.context.get_or_insert_with(|| context_for(&[]));
-        if size_with(&mut context) < MAX_NEW_SIZE * size_with(current) {
+        let current = (self.context).get_or_insert_with(|| context_for(&self.dictionary.bytes));
+        if size_with(&mut context) < MAX_NEW_SIZE * size_with(current)
+            && let Some(dictionary) = Dictionary::new(trained)
+        {
             *current = context;
             self.earlier.push(Arc::downgrade(&self.dictionary));
-            self.dictionary = Arc::new(Dictionary(Some(DDict::create(&trained))));
+            self.dictionary = Arc::new(dictionary);
             add(&counters.dictionaries, 1);
             tracing::info!(
-                bytes = trained.len(),
+                bytes = self.dictionary.bytes.len(),
                 "Trained a dictionary for value-compression"
             );
         }

@@ -49,6 +49,8 @@ pub struct Conditions {
     pub limit_bytes: u64,
     /// The idle time after which a value is packed, or `None` if values are not packed.
     pub pack_after: Option<Duration>,
+    /// True while a file is being loaded. Its keys may still claim records that look like garbage.
+    pub is_loading: bool,
     /// How accesses are recorded.
     pub access: AccessPolicy,
     /// The Unix time in ms.
@@ -127,8 +129,8 @@ impl Cooler {
     pub fn step(&mut self, tier: &Tier, keyspace: &Keyspace, conditions: &Conditions) -> Option<Duration> {
         let disk_pause = tier.disk.get().map(|disk| {
             tier.maintain(disk);
-            let is_busy = self.clean(tier, disk, keyspace) | self.move_to_disk(tier, keyspace, conditions);
-            if is_busy {
+            let is_cleaning = !conditions.is_loading && self.clean(tier, disk, keyspace);
+            if self.move_to_disk(tier, keyspace, conditions) || is_cleaning {
                 Duration::ZERO
             } else {
                 DISK_CHECK_INTERVAL

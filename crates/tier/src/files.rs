@@ -20,6 +20,20 @@ const SECTOR_BYTES: usize = 512;
 /// The most bytes in one write call.
 const MAX_WRITE_BYTES: usize = 2 << 20;
 const EXTENSION: &str = "segment";
+/// Stores [`AofNeed`]: the file is missing, empty, or has this text.
+const MARKER_FILE: &str = "needed-by-aof";
+const MARKER_TEXT: &str = "The append only file refers to the segments in this directory.\n";
+
+/// Whether the base of the AOF refers to segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AofNeed {
+    /// It does not, so the next start removes them.
+    No,
+    /// A base that does is replacing one that does not, or the reverse.
+    Maybe,
+    /// It does, so a base that does not is the wrong file.
+    Yes,
+}
 
 /// A place for segments. Tests implement this trait to inject faults.
 pub trait SegmentFiles: Debug + Send + Sync {
@@ -28,6 +42,14 @@ pub trait SegmentFiles: Debug + Send + Sync {
     /// # Errors
     /// Returns the error of the file system, as do the other methods.
     fn create(&self, id: u64) -> io::Result<Box<dyn SegmentFile>>;
+    /// Opens an existing file for reading. Fails if it has fewer than `min_bytes`.
+    fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>>;
+    /// Returns the ids and the sizes in bytes of all files.
+    fn list(&self) -> io::Result<Vec<(u64, u64)>>;
+    /// Returns what [`Self::set_need`] has recorded.
+    fn need(&self) -> io::Result<AofNeed>;
+    /// Records `need` for the next start. Unless it is `No`, the names of all files are durable when this returns.
+    fn set_need(&self, need: AofNeed) -> io::Result<()>;
     /// Removes a file. A handle to it can still read.
     fn remove(&self, id: u64) -> io::Result<()>;
     /// Returns the bytes that the file system has left.
@@ -39,10 +61,12 @@ pub trait SegmentFile: Debug + Send + Sync {
     /// Returns `len` bytes, or fewer at the end of the file.
     ///
     /// # Errors
-    /// Returns the error of the file system, as does [`Self::write`].
+    /// Returns the error of the file system, as do the other methods.
     fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
     /// Writes `bytes`, and zeros up to the next multiple of 4,096. `offset` must be such a multiple.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Makes the written bytes durable.
+    fn sync(&self) -> io::Result<()>;
 }
 
 /// A directory that this process has locked.
@@ -53,7 +77,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Creates the directory if needed, locks it, and removes the segments of an earlier run.
+    /// Creates the directory if needed, locks it, and removes the segments of an earlier run unless they are needed.
     ///
     /// # Errors
     /// Fails if another server uses the directory, or if it is not writable.
@@ -65,36 +89,83 @@ impl Directory {
             TryLockError::WouldBlock => io::Error::other("another server uses it. Give each server its own"),
             TryLockError::Error(error) => error,
         })?;
-        for file in fs::read_dir(&path)? {
-            let file = file?.path();
-            let stem = file.file_stem().and_then(|stem| stem.to_str());
-            if stem
-                .and_then(|stem| stem.parse().ok())
-                .is_some_and(|id| file == path_of(&path, id))
-            {
-                fs::remove_file(file)?;
-            }
+        let directory = Self { path, _lock: lock };
+        let segments = directory.list()?;
+        if segments.is_empty() {
+            directory.set_need(AofNeed::No)?;
+        } else if directory.need()? == AofNeed::No {
+            segments.iter().try_for_each(|(id, _)| directory.remove(*id))?;
         }
-        Ok(Self { path, _lock: lock })
+        Ok(directory)
     }
 }
 
-fn path_of(directory: &Path, id: u64) -> PathBuf {
-    directory.join(format!("{id:08}.{EXTENSION}"))
+/// Returns the name of a segment's file.
+pub(crate) fn file_name(id: u64) -> String {
+    format!("{id:020}.{EXTENSION}")
 }
 
 impl SegmentFiles for Directory {
     fn create(&self, id: u64) -> io::Result<Box<dyn SegmentFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
-        let file = options.open(path_of(&self.path, id))?;
-        let _else_uses_page_cache = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_DIRECT));
-        let read_unit = AtomicUsize::new(SECTOR_BYTES);
-        Ok(Box::new(DirectFile { file, read_unit }))
+        Ok(DirectFile::boxed(options.open(self.path.join(file_name(id)))?))
+    }
+
+    fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>> {
+        let file = File::open(self.path.join(file_name(id)))?;
+        let bytes = file.metadata()?.len();
+        if bytes < min_bytes {
+            return Err(io::Error::other(format!("it has {bytes} of {min_bytes} bytes")));
+        }
+        Ok(DirectFile::boxed(file))
+    }
+
+    fn list(&self) -> io::Result<Vec<(u64, u64)>> {
+        let mut segments = Vec::new();
+        for file in fs::read_dir(&self.path)? {
+            let file = file?;
+            let name = file.file_name();
+            let id = name
+                .to_str()
+                .and_then(|name| name.split_once('.')?.0.parse().ok());
+            if let Some(id) = id.filter(|id| name == *file_name(*id)) {
+                segments.push((id, file.metadata()?.len()));
+            }
+        }
+        Ok(segments)
+    }
+
+    fn need(&self) -> io::Result<AofNeed> {
+        match fs::metadata(self.path.join(MARKER_FILE)) {
+            Ok(marker) if marker.len() > 0 => Ok(AofNeed::Yes),
+            Ok(_) => Ok(AofNeed::Maybe),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(AofNeed::No),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn set_need(&self, need: AofNeed) -> io::Result<()> {
+        let marker = self.path.join(MARKER_FILE);
+        if need == AofNeed::No {
+            return match fs::remove_file(marker) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                result => result,
+            };
+        }
+        let marker = File::create(marker)?;
+        if need == AofNeed::Yes {
+            marker.write_all_at(MARKER_TEXT.as_bytes(), 0)?;
+        }
+        marker.sync_all()?;
+        File::open(&self.path)?.sync_all()?;
+        // This process may have created the directory. Otherwise the parent may be closed to it, or read-only.
+        let _best_effort = self.path.parent().map(|parent| File::open(parent)?.sync_all());
+        Ok(())
     }
 
     fn remove(&self, id: u64) -> io::Result<()> {
-        fs::remove_file(path_of(&self.path, id))
+        fs::remove_file(self.path.join(file_name(id)))
     }
 
     #[allow(clippy::useless_conversion)] // the types have 32 bits on some systems
@@ -109,6 +180,14 @@ struct DirectFile {
     file: File,
     /// The alignment of reads in bytes. It grows if the disk refuses a read.
     read_unit: AtomicUsize,
+}
+
+impl DirectFile {
+    fn boxed(file: File) -> Box<dyn SegmentFile> {
+        let _else_uses_page_cache = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_DIRECT));
+        let read_unit = AtomicUsize::new(SECTOR_BYTES);
+        Box::new(Self { file, read_unit })
+    }
 }
 
 impl SegmentFile for DirectFile {
@@ -145,6 +224,10 @@ impl SegmentFile for DirectFile {
             offset += len as u64;
         }
         Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
     }
 }
 

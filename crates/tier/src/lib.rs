@@ -6,6 +6,7 @@
 //! compress.rs  zstd and its dictionaries             writer.rs    appends records, within the limits of the disk
 //! segment.rs   the format of a record                reads.rs     the threads that read records
 //! scan.rs      reads a segment in file order         files.rs     the directory
+//! durable.rs   the segments that the AOF refers to
 //! ```
 //!
 //! Must not know: commands, sessions, the configuration, how much memory is used.
@@ -14,6 +15,7 @@
 
 mod compress;
 mod cooler;
+mod durable;
 mod files;
 mod reads;
 mod scan;
@@ -25,6 +27,7 @@ mod tier;
 mod writer;
 
 pub use cooler::{Conditions, Cooler};
-pub use files::{Directory, SegmentFile, SegmentFiles};
+pub use durable::BaseSegments;
+pub use files::{AofNeed, Directory, SegmentFile, SegmentFiles};
 pub use stats::{DiskStatus, TierCounters, TierUsage};
 pub use tier::{Tier, TierSettings};

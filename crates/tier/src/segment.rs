@@ -7,12 +7,13 @@
 //!
 //! Both checks depend on the record's offset and on a random seed or key of the segment. The bytes of any other record
 //! therefore fail them. With the size check, a scan finds the next record after damage. The nonce is the offset. It
-//! is never used for other bytes, because a failed write is repeated unchanged. The key exists only in memory.
+//! is never used for other bytes, because a failed write is repeated unchanged, and a later process only reads.
+//! The key exists only in memory and in the base file of the AOF.
 //!
 //! Must not know: the keyspace, the other segments.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{AeadInOut, KeyInit};
@@ -89,14 +90,32 @@ impl Record {
     }
 }
 
+/// The random values on which the checks and the encryption of a segment depend.
+pub(crate) struct Secrets {
+    pub(crate) seed: u64,
+    /// The AES key, if the segment is encrypted.
+    pub(crate) key: Option<[u8; 32]>,
+}
+
+impl Secrets {
+    pub(crate) fn random(encrypts: bool) -> Self {
+        Self {
+            seed: rand::random(),
+            key: encrypts.then(rand::random),
+        }
+    }
+}
+
 /// One file, and the records that are not written yet.
 pub(crate) struct Segment {
     pub(crate) id: u64,
     pub(crate) dictionary: Arc<Dictionary>,
     file: Box<dyn SegmentFile>,
-    seed: u64,
+    pub(crate) secrets: Secrets,
     cipher: Option<Box<Aes256Gcm>>,
     tail: RwLock<Tail>,
+    /// The result of [`Self::sync`].
+    is_synced: OnceLock<bool>,
 }
 
 /// The last records. They are read from here until a write has succeeded.
@@ -117,16 +136,38 @@ impl Segment {
         id: u64,
         file: Box<dyn SegmentFile>,
         dictionary: Arc<Dictionary>,
-        encrypts: bool,
+        secrets: Secrets,
     ) -> Self {
         Self {
             id,
             dictionary,
             file,
-            seed: rand::random(),
-            cipher: encrypts.then(|| Box::new(Aes256Gcm::new((&rand::random::<[u8; 32]>()).into()))),
+            cipher: (secrets.key.as_ref()).map(|key| Box::new(Aes256Gcm::new(key.into()))),
+            secrets,
             tail: RwLock::default(),
+            is_synced: OnceLock::new(),
         }
+    }
+
+    /// Declares that an earlier process has written and synced the first `bytes` of the file.
+    pub(crate) fn with_synced(mut self, bytes: u64) -> Self {
+        self.tail.get_mut().offset = bytes;
+        self.is_synced = true.into();
+        self
+    }
+
+    /// Returns `true` if the file is durable. Nothing may be appended afterwards. A failure is final, because the
+    /// kernel reports it only once.
+    pub(crate) fn sync(&self) -> bool {
+        *self.is_synced.get_or_init(|| {
+            let warn = |error: &io::Error| {
+                tracing::warn!(
+                    segment = self.id,
+                    "Cannot sync a segment in tier-dir, so the append only file gets its values: {error}"
+                );
+            };
+            self.file.sync().inspect_err(warn).is_ok()
+        })
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -218,7 +259,7 @@ impl Segment {
     }
 
     fn checksum(&self, offset: u64, bytes: &[u8]) -> [u8; 8] {
-        XxHash3_64::oneshot_with_seed(self.seed ^ offset, bytes).to_le_bytes()
+        XxHash3_64::oneshot_with_seed(self.secrets.seed ^ offset, bytes).to_le_bytes()
     }
 }
 

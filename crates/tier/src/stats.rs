@@ -52,6 +52,8 @@ pub struct TierUsage {
     pub live_bytes: u64,
     /// Bytes of all segments.
     pub file_bytes: u64,
+    /// Bytes of the segments that only the base of the AOF needs.
+    pub retained_bytes: u64,
     /// The limit of `file_bytes`.
     pub max_bytes: u64,
     /// Number of segments.

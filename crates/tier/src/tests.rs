@@ -1,6 +1,8 @@
 //! Tests of the whole crate on a keyspace, with files that fail on request.
 
-use std::collections::HashMap;
+mod durable;
+
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,12 +19,16 @@ use parking_lot::{Mutex, RwLock};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use crate::{Conditions, Cooler, Directory, DiskStatus, SegmentFile, SegmentFiles, Tier, TierSettings};
+use crate::{
+    AofNeed, Conditions, Cooler, Directory, DiskStatus, SegmentFile, SegmentFiles, Tier, TierSettings,
+};
 
 /// Files in memory.
 #[derive(Debug, Default)]
 struct FakeDisk {
-    files: Mutex<HashMap<u64, Vec<u8>>>,
+    files: Mutex<BTreeMap<u64, Vec<u8>>>,
+    /// The size of each file at its last sync.
+    synced: Mutex<BTreeMap<u64, usize>>,
     /// The error of all reads and writes.
     errno: Mutex<Option<i32>>,
     /// Reads hang while this is locked for writing.
@@ -45,6 +51,23 @@ impl SegmentFiles for Fake {
     fn create(&self, id: u64) -> io::Result<Box<dyn SegmentFile>> {
         self.check()
             .map(|()| Box::new(Self(Arc::clone(&self.0), id)) as _)
+    }
+    fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>> {
+        let bytes = self.0.files.lock().get(&id).map(Vec::len);
+        bytes
+            .filter(|bytes| *bytes as u64 >= min_bytes)
+            .ok_or(io::ErrorKind::NotFound)?;
+        self.create(id)
+    }
+    fn list(&self) -> io::Result<Vec<(u64, u64)>> {
+        let files = self.0.files.lock();
+        Ok(files.iter().map(|(id, file)| (*id, file.len() as u64)).collect())
+    }
+    fn need(&self) -> io::Result<AofNeed> {
+        self.check().map(|()| AofNeed::Maybe)
+    }
+    fn set_need(&self, _: AofNeed) -> io::Result<()> {
+        self.check()
     }
     fn remove(&self, id: u64) -> io::Result<()> {
         self.0.files.lock().remove(&id);
@@ -75,6 +98,12 @@ impl SegmentFile for Fake {
         file.resize(file.len().next_multiple_of(4096), 0);
         Ok(())
     }
+    fn sync(&self) -> io::Result<()> {
+        self.check()?;
+        let bytes = self.0.files.lock()[&self.1].len();
+        self.0.synced.lock().insert(self.1, bytes);
+        Ok(())
+    }
 }
 
 struct Fixture {
@@ -102,17 +131,21 @@ fn text(n: usize) -> Vec<u8> {
 
 impl Fixture {
     fn new(settings: TierSettings, keys: usize) -> Self {
-        let (keyspace, tier, disk) = (Keyspace::new(2, 4), Tier::default(), Arc::default());
+        let fixture = Self::on(Arc::default(), settings);
+        (0..keys).for_each(|n| fixture.set(n, n));
+        fixture
+    }
+
+    fn on(disk: Arc<FakeDisk>, settings: TierSettings) -> Self {
+        let (keyspace, tier) = (Keyspace::new(2, 4), Tier::default());
         tier.use_disk(&keyspace, Fake(Arc::clone(&disk), 0), 2).unwrap();
         tier.configure(settings);
-        let fixture = Self {
+        Self {
             keyspace,
             tier,
             disk,
             cooler: Cooler::default(),
-        };
-        (0..keys).for_each(|n| fixture.set(n, n));
-        fixture
+        }
     }
 
     fn with_data<R>(&self, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
@@ -151,6 +184,7 @@ impl Fixture {
             used_bytes: if is_full { 1 << 20 } else { 0 },
             limit_bytes: 1 << 20,
             pack_after: None,
+            is_loading: false,
             access: AccessPolicy::default(),
             now_ms: 1,
         };
@@ -181,12 +215,12 @@ fn damage_is_detected_and_costs_only_the_damaged_records() {
     {
         let fixture = Fixture::new(TierSettings { encrypts, ..SETTINGS }, 100);
         fixture.cool_all(100);
-        let file = fixture.disk.files.lock()[&1].clone();
+        let (id, file) = fixture.disk.files.lock().clone().pop_first().unwrap();
         assert_eq!(
             file.windows(6).any(|part| part == b"secret" || part == b"key000"),
             !encrypts
         );
-        damage(fixture.disk.files.lock().get_mut(&1).unwrap());
+        damage(fixture.disk.files.lock().get_mut(&id).unwrap());
         let mut sweep = fixture.keyspace.cold_store.get().unwrap().sweep();
         let swept = std::iter::from_fn(|| sweep.next_record().map(|_| ())).count();
         let is_lost = |n: &usize| match fixture.get(*n) {
@@ -377,7 +411,7 @@ fn a_new_dictionary_follows_the_data_and_old_values_stay_readable() {
 }
 
 #[test]
-fn a_directory_reads_any_range_and_removes_only_old_segments() {
+fn a_directory_reads_any_range_and_removes_only_unneeded_segments() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("other.segment"), "").unwrap();
     let (directory, bytes) = (Directory::open(dir.path()).unwrap(), text(1).repeat(10));
@@ -387,6 +421,13 @@ fn a_directory_reads_any_range_and_removes_only_old_segments() {
     assert_eq!(file.read(12_000, 5000).unwrap(), [0; 288]);
     assert_eq!(file.read(20_001, 10).unwrap(), []);
     assert!(Directory::open(dir.path()).is_err());
+    directory.set_need(AofNeed::Yes).unwrap();
+    drop(directory);
+    let directory = Directory::open(dir.path()).unwrap();
+    assert_eq!(directory.list().unwrap(), [(1, 12_288)]);
+    assert!(directory.open(1, 12_288).is_ok() && directory.open(1, 12_289).is_err());
+    assert_eq!(directory.need().unwrap(), AofNeed::Yes);
+    directory.set_need(AofNeed::No).unwrap();
     drop(directory);
     Directory::open(dir.path()).unwrap();
     assert_eq!(dir.path().read_dir().unwrap().count(), 2);

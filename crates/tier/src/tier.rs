@@ -32,7 +32,7 @@ pub struct TierSettings {
     pub compresses: bool,
     /// True to encrypt the segments.
     pub encrypts: bool,
-    /// The limit of all segments in bytes. 0 means half of the space that was free at the start.
+    /// The limit of all segments in bytes. 0 means half of the space that was free for them at the start.
     pub max_bytes: u64,
     /// The time after which a read fails.
     pub read_timeout: Duration,
@@ -45,18 +45,18 @@ pub struct Tier {
     pub counters: Arc<TierCounters>,
     pub(crate) disk: OnceLock<Arc<Disk>>,
     /// Held during writes to disk. A thread that holds it must not lock a shard.
-    output: Mutex<Output>,
+    pub(crate) output: Mutex<Output>,
     /// The groups of packed values, one per dictionary.
     packed: Mutex<Vec<Weak<ColdGroup>>>,
     compresses: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Output {
-    compressor: Compressor,
+pub(crate) struct Output {
+    pub(crate) compressor: Compressor,
     /// The group for new packed values, with its dictionary.
     packed: Option<(Arc<ColdGroup>, Arc<Dictionary>)>,
-    writer: Writer,
+    pub(crate) writer: Writer,
 }
 
 impl Tier {

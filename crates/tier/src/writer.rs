@@ -11,10 +11,10 @@ use holdfast_storage::cold::{ColdForm, ColdGroup, ColdStore, ColdSweep, ColdValu
 use parking_lot::Mutex;
 
 use crate::compress::{Dictionary, plain_len};
-use crate::files::SegmentFiles;
+use crate::files::{AofNeed, SegmentFiles};
 use crate::reads::{ReadPool, SegmentSource};
 use crate::scan::{SegmentScan, Sweep};
-use crate::segment::{MAX_OVERHEAD_BYTES, Segment};
+use crate::segment::{MAX_OVERHEAD_BYTES, Secrets, Segment};
 use crate::stats::{DiskStatus, TierCounters, TierUsage, add};
 
 /// Records are written once this many bytes of them are waiting.
@@ -24,6 +24,10 @@ const FLUSH_BYTES: u64 = 512 << 10;
 const SEGMENT_DIVISOR: u64 = 64;
 const MIN_SEGMENT_BYTES: u64 = 4 << 20;
 const MAX_SEGMENT_BYTES: u64 = 1 << 30;
+/// A segment below this fraction of all segments, and below this many bytes, is merged into the newest. Each AOF rewrite
+/// may close a segment early, and each segment takes a file descriptor.
+const SMALL_SEGMENT_DIVISOR: u64 = 512;
+const SMALL_SEGMENT_BYTES: u64 = 16 << 20;
 /// Only cleaning may use this fraction of the limit, because it must write before it can free a segment.
 const RESERVE_DIVISOR: u64 = 16;
 /// The most bytes that are left free in the file system for cleaning and for other files, besides one segment.
@@ -44,7 +48,11 @@ pub(crate) enum Purpose {
 /// The segments. Locks in this struct are never held during I/O.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    files: Box<dyn SegmentFiles>,
+    pub(crate) files: Box<dyn SegmentFiles>,
+    /// The segments of an earlier run that are neither adopted nor removed yet.
+    pub(crate) leftovers: Mutex<Vec<u64>>,
+    /// Starts at random, so that a base never takes another server's segment for its own.
+    next_id: AtomicU64,
     pub(crate) pool: Arc<ReadPool>,
     /// Oldest first.
     segments: Mutex<Vec<ListedSegment>>,
@@ -62,6 +70,8 @@ pub(crate) struct Disk {
 struct ListedSegment {
     segment: Arc<Segment>,
     group: Arc<ColdGroup>,
+    /// True if the base of the AOF may refer to the segment.
+    is_retained: bool,
     /// The number of attempts to clean the segment, and the earliest time for the next.
     cleanings: u32,
     clean_after: Instant,
@@ -71,7 +81,6 @@ struct ListedSegment {
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     open: Option<OpenSegment>,
-    next_id: u64,
     /// The size in bytes of the last record that was refused, and the time for the next attempt.
     refused: Option<(u64, Instant)>,
 }
@@ -89,8 +98,11 @@ impl Disk {
         read_threads: usize,
         counters: &Arc<TierCounters>,
     ) -> io::Result<Self> {
+        let (leftovers, sizes): (Vec<u64>, Vec<u64>) = files.list()?.into_iter().unzip();
         Ok(Self {
-            default_max_bytes: files.free_bytes()? / 2,
+            default_max_bytes: (files.free_bytes()? + sizes.iter().sum::<u64>()) / 2,
+            leftovers: Mutex::new(leftovers),
+            next_id: AtomicU64::new(rand::random::<u64>() >> 1),
             files,
             pool: ReadPool::start(read_threads, counters)?,
             segments: Mutex::default(),
@@ -109,23 +121,109 @@ impl Disk {
             usage.disk_values += listed.group.values();
             usage.live_bytes += listed.group.bytes();
         }
+        usage.retained_bytes = self.retained_bytes();
         usage.file_bytes = self.file_bytes.load(Relaxed);
         usage.max_bytes = self.max_bytes.load(Relaxed);
     }
 
-    /// Starts to scan the segment that should be cleaned next, if any. That is the emptiest, once a third of all bytes
-    /// are garbage or the disk is full. A segment without encryption is cleaned in any case if it should have it.
-    pub(crate) fn start_cleaning(&self) -> Option<SegmentScan> {
+    /// Returns the bytes of the segments that only the base of the AOF needs.
+    fn retained_bytes(&self) -> u64 {
+        let segments = self.segments.lock();
+        let dead = (segments.iter()).filter(|listed| listed.is_retained && listed.group.values() == 0);
+        dead.map(|listed| listed.segment.len()).sum()
+    }
+
+    /// See [`crate::Tier::waits_for_new_base`]. Cleaning can free this much with half of its reserve.
+    pub(crate) fn waits_for_new_base(&self) -> bool {
         let is_full = *self.status.lock() == DiskStatus::Full;
+        is_full && self.retained_bytes() > self.file_bytes.load(Relaxed) / (2 * RESERVE_DIVISOR)
+    }
+
+    /// Returns the segments that are in use, wholly written, and encrypted if they should be.
+    pub(crate) fn complete_segments(&self) -> Vec<(Arc<Segment>, Arc<ColdGroup>)> {
+        let encrypts = self.encrypts.load(Relaxed);
+        let is_complete = |ListedSegment { segment, group, .. }: &&ListedSegment| {
+            group.values() > 0 && segment.unwritten_bytes() == 0 && (segment.is_encrypted() || !encrypts)
+        };
+        let handles = |listed: &ListedSegment| (Arc::clone(&listed.segment), Arc::clone(&listed.group));
+        self.segments
+            .lock()
+            .iter()
+            .filter(is_complete)
+            .map(handles)
+            .collect()
+    }
+
+    /// Decides for each segment, by its id and the last decision, whether it is kept for the base of the AOF.
+    pub(crate) fn retain(&self, decide: impl Fn(u64, bool) -> bool) {
+        for listed in self.segments.lock().iter_mut() {
+            listed.is_retained = decide(listed.segment.id, listed.is_retained);
+        }
+    }
+
+    /// Returns `true` if any segment is kept for the base of the AOF.
+    pub(crate) fn has_retained(&self) -> bool {
+        self.segments.lock().iter().any(|listed| listed.is_retained)
+    }
+
+    /// Records `need`. A failure is only logged, because the next start then refuses rather than deletes.
+    pub(crate) fn record_need(&self, need: AofNeed) {
+        if let Err(error) = self.files.set_need(need) {
+            tracing::warn!("Cannot record in tier-dir whether the append only file needs it: {error}");
+        }
+    }
+
+    /// Returns the group of a segment that a base refers to. Calls `open` unless this process knows the segment.
+    pub(crate) fn adopt(
+        &self,
+        id: u64,
+        open: impl FnOnce() -> io::Result<Segment>,
+    ) -> io::Result<Arc<ColdGroup>> {
+        if let Some(listed) = (self.segments.lock().iter_mut()).find(|listed| listed.segment.id == id) {
+            listed.is_retained = true;
+            return Ok(Arc::clone(&listed.group));
+        }
+        let segment = Arc::new(open()?);
+        self.leftovers.lock().retain(|other| *other != id);
+        self.file_bytes.fetch_add(segment.len(), Relaxed);
+        Ok(self.add(&segment, true))
+    }
+
+    /// Lists a segment, and returns its new group.
+    fn add(&self, segment: &Arc<Segment>, is_retained: bool) -> Arc<ColdGroup> {
+        let group = ColdGroup::new(SegmentSource(Arc::clone(segment), Arc::clone(&self.pool)), true);
+        self.segments.lock().push(ListedSegment {
+            segment: Arc::clone(segment),
+            group: Arc::clone(&group),
+            is_retained,
+            cleanings: 0,
+            clean_after: Instant::now(),
+        });
+        group
+    }
+
+    /// Starts to scan the segment that should be cleaned next, if any. That is the emptiest, once a third of all bytes
+    /// are garbage or the disk is full. A segment is cleaned in any case if it is small, or lacks the configured
+    /// encryption.
+    pub(crate) fn start_cleaning(&self) -> Option<SegmentScan> {
+        if self.waits_for_new_base() {
+            return None;
+        }
+        let is_full = *self.status.lock() == DiskStatus::Full;
+        let file_bytes = (self.file_bytes.load(Relaxed)).saturating_sub(self.retained_bytes());
         let (now, encrypts) = (Instant::now(), self.encrypts.load(Relaxed));
         let mut segments = self.segments.lock();
         let live_bytes: u64 = segments.iter().map(|listed| listed.group.bytes()).sum();
-        let wants_room = is_full || 3 * live_bytes < 2 * self.file_bytes.load(Relaxed);
+        let wants_room = is_full || 3 * live_bytes < 2 * file_bytes;
+        let small_bytes = (file_bytes / SMALL_SEGMENT_DIVISOR).min(SMALL_SEGMENT_BYTES);
         let live_eighths =
             |listed: &ListedSegment| 8.0 * listed.group.bytes() as f64 / listed.segment.len().max(1) as f64;
         let is_due = |listed: &&mut ListedSegment| {
             let is_exposed = encrypts && !listed.segment.is_encrypted();
-            listed.clean_after <= now && (is_exposed || (wants_room && live_eighths(listed) <= 7.0))
+            let is_small = listed.segment.len() < small_bytes && !is_full;
+            listed.group.values() > 0
+                && listed.clean_after <= now
+                && (is_exposed || is_small || (wants_room && live_eighths(listed) <= 7.0))
         };
         let (_newest, older) = segments.split_last_mut()?;
         let due = older.iter_mut().filter(is_due);
@@ -137,16 +235,18 @@ impl Disk {
 
     /// Removes the segments that nothing uses.
     pub(crate) fn remove_unused(&self) {
-        let is_unused = |listed: &mut ListedSegment| Arc::strong_count(&listed.group) == 1;
+        let is_unused =
+            |listed: &mut ListedSegment| !listed.is_retained && Arc::strong_count(&listed.group) == 1;
         let unused: Vec<_> = self.segments.lock().extract_if(.., is_unused).collect();
         for ListedSegment { segment, .. } in unused {
-            if let Err(error) = self.files.remove(segment.id) {
-                tracing::warn!(
-                    segment = segment.id,
-                    "Cannot remove a segment from tier-dir: {error}"
-                );
-            }
+            self.remove_file(segment.id);
             self.file_bytes.fetch_sub(segment.len(), Relaxed);
+        }
+    }
+
+    pub(crate) fn remove_file(&self, id: u64) {
+        if let Err(error) = self.files.remove(id) {
+            tracing::warn!(segment = id, "Cannot remove a segment from tier-dir: {error}");
         }
     }
 
@@ -210,6 +310,11 @@ impl Writer {
             form,
             &place.encode(plain_len(body)),
         ))
+    }
+
+    /// Writes the waiting records, so that the next ones go to a new segment. After a failure, they keep waiting.
+    pub(crate) fn close(&mut self, disk: &Disk) {
+        self.open.take_if(|open| open.flush(disk).is_ok());
     }
 
     /// Checks whether a disk that was full or failing can be used again, and lets go of an unused or exposed segment.
@@ -291,16 +396,10 @@ impl Writer {
         if purpose == Purpose::Cooling && disk.files.free_bytes()? < reserve + bytes {
             return full("its file system is nearly full");
         }
-        self.next_id += 1;
-        let file = disk.files.create(self.next_id)?;
-        let segment = Arc::new(Segment::new(self.next_id, file, Arc::clone(dictionary), encrypts));
-        let group = ColdGroup::new(SegmentSource(Arc::clone(&segment), Arc::clone(&disk.pool)), true);
-        disk.segments.lock().push(ListedSegment {
-            segment: Arc::clone(&segment),
-            group: Arc::clone(&group),
-            cleanings: 0,
-            clean_after: Instant::now(),
-        });
+        let id = disk.next_id.fetch_add(1, Relaxed);
+        let (file, secrets) = (disk.files.create(id)?, Secrets::random(encrypts));
+        let segment = Arc::new(Segment::new(id, file, Arc::clone(dictionary), secrets));
+        let group = disk.add(&segment, false);
         self.open = Some(OpenSegment {
             segment,
             group,

@@ -71,6 +71,16 @@ impl Applier {
         reads
     }
 
+    /// Returns `true`, after a pause, if a command that has failed with `error` must run again. It has changed nothing.
+    #[cold]
+    pub(super) fn should_retry(&self, error: &str) -> bool {
+        let is_slow = error == ColdError::Timeout.to_string() && !self.must_stop_waiting();
+        if is_slow {
+            std::thread::sleep(STOP_CHECK_INTERVAL);
+        }
+        is_slow
+    }
+
     fn must_stop_waiting(&self) -> bool {
         self.is_stopped() || self.w.engine.shutdown.is_cancelled()
     }

@@ -206,6 +206,11 @@ impl AofDir {
         self.fs.sync_dir(&self.parent).map_err(at(&self.parent))
     }
 
+    /// Makes the manifest durable. A process that was killed may have replaced it without that.
+    pub fn sync(&self) -> Result<(), AofDirError> {
+        self.fs.sync_dir(&self.dir).map_err(at(&self.dir))
+    }
+
     /// Creates the directory if it does not exist.
     pub fn make_dir(&self) -> Result<(), AofDirError> {
         self.fs.create_dir(&self.dir).map_err(at(&self.dir))?;

@@ -63,6 +63,25 @@ pub enum StartError {
         /// The cause of the failure.
         error: ApplyError,
     },
+    /// A command needs a value that `tier-dir` cannot provide.
+    #[error(
+        "{error}, in the append only file {path} before byte {at}. The log names the key. Repair the disk, or restore \
+         from a replica or a backup. To start without such commands, set tier-skip-unreadable yes"
+    )]
+    Unreadable {
+        /// Path of the base or incremental file.
+        path: PathBuf,
+        /// Bytes read.
+        at: u64,
+        /// The cause of the failure.
+        error: ApplyError,
+    },
+    /// The values in `tier-dir` belong to an AOF that is not going to be loaded.
+    #[error(
+        "tier-dir holds values of an append only file, but {0}. Start with the dir and the settings of that file. \
+         To discard those values instead, delete the files in tier-dir"
+    )]
+    OrphanedTier(&'static str),
     /// The server is shutting down.
     #[error("the load was cancelled")]
     Cancelled,
@@ -83,10 +102,17 @@ const NOT_LAST: &str = " The truncated file is not the last one: later files can
 /// # Errors
 /// See [`StartError`].
 pub fn open_dir(persistence: &Arc<Persistence>) -> Result<Option<AofDir>, StartError> {
+    let is_needed = persistence.engine.cold.tier.has_leftovers();
     if !persistence.engine.config.appendonly() {
-        return Ok(None);
+        return match is_needed {
+            true => Err(StartError::OrphanedTier("appendonly is off")),
+            false => Ok(None),
+        };
     }
     let dir = persistence.aof.open_dir(persistence)?;
+    if is_needed && dir.is_empty() {
+        return Err(StartError::OrphanedTier("that file is missing"));
+    }
     dir.unnamed().iter().for_each(log_unlisted);
     if let Err(error) = dir.remove_temporary() {
         tracing::warn!("Failed to remove files left by a killed server: {error}");
@@ -223,6 +249,8 @@ pub fn load_parts(
         last_annotation: None,
         position: None,
     };
+    let tier = &persistence.engine.cold.tier;
+    let has_leftovers = tier.has_leftovers();
     for (i, (path, kind)) in parts.iter().enumerate() {
         tracing::info!(file = %path.display(), "Loading the append only file");
         let is_last = i + 1 == parts.len();
@@ -243,6 +271,13 @@ pub fn load_parts(
             }
             Err(error) if is_last => return Err(error),
             Err(error) => return Err(not_last(error)),
+        }
+        // Only the first part can refer to segments. The others may need the space.
+        if i == 0 && has_leftovers {
+            dir.sync().map_err(OpenError::Dir)?;
+            if !tier.remove_leftovers() {
+                return Err(StartError::OrphanedTier("the one in dir is another"));
+            }
         }
         loader.before += fs.len(path).map_err(|e| io_error(path, e))?;
     }
@@ -367,6 +402,7 @@ impl Loader<'_, '_> {
             // Keep expired keys, because the commands that follow in the AOF may still use them. The AOF has a DEL at
             // each point where the server expired a key.
             keep_expired: true,
+            base_of: Some(Arc::clone(&self.persistence.engine)),
             ..LoadOptions::new(&self.persistence.engine)
         };
         let rdb = |error| StartError::Rdb(path.to_owned(), error);
@@ -400,7 +436,10 @@ impl Loader<'_, '_> {
             let at = reader.position();
             if let Some(error) = fatal {
                 let path = path.to_owned();
-                return Err(StartError::Command { path, at, error });
+                return Err(match matches!(error, ApplyError::Unreadable(_)) {
+                    true => StartError::Unreadable { path, at, error },
+                    false => StartError::Command { path, at, error },
+                });
             }
             if !matches!(more, Ok(true)) {
                 self.position = reader.last_mark().and_then(position::read).or(self.position);
@@ -432,13 +471,13 @@ impl Loader<'_, '_> {
         self.load_delay.key(self.progress);
         match applied {
             Ok(()) => Ok(()),
-            Err(
-                error @ (ApplyError::Unknown(_)
-                | ApplyError::TooLong
-                | ApplyError::Stopped
-                | ApplyError::Unreadable(_)),
-            ) => Err(error),
-            Err(error @ ApplyError::Failed { .. }) => {
+            Err(error @ (ApplyError::Unknown(_) | ApplyError::TooLong | ApplyError::Stopped)) => Err(error),
+            Err(error @ ApplyError::Unreadable(_))
+                if !self.persistence.engine.config.tier_skip_unreadable() =>
+            {
+                Err(error)
+            }
+            Err(error @ (ApplyError::Failed { .. } | ApplyError::Unreadable(_))) => {
                 self.failed += 1;
                 if self.failed <= MAX_LOGGED_FAILURES {
                     tracing::warn!(

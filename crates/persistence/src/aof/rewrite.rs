@@ -17,6 +17,7 @@ use holdfast_engine::crash;
 use holdfast_persistence_files::aof::{AofDir, write_commands};
 use holdfast_persistence_files::rdb;
 use holdfast_replication_log::SnapshotContent;
+use holdfast_tier::BaseSegments;
 use parking_lot::Mutex;
 
 use super::{Aof, AofState, Rotation};
@@ -259,10 +260,15 @@ fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce(
         .map_err(|_| "the append only file has just been turned off".to_owned())??;
     cut_made();
     let temporary = dir.lock().temporary_base();
-    let suffix = write_base(persistence, cut, &temporary)?;
+    // Only here may a base refer to segments, because a crash must leave an AOF that says which of them are needed.
+    let segments = match may_refer(persistence) {
+        true => persistence.engine.cold.tier.seal(),
+        false => BaseSegments::default(),
+    };
+    let base = write_base(persistence, cut, &temporary, segments)?;
     let mut dir = dir.lock();
     dir.set_keep_history(persistence.engine.config.aof_disable_auto_gc());
-    dir.finish_rewrite(first, suffix).map_err(|e| e.to_string())?;
+    base.install(persistence, &mut dir, first)?;
     persistence.aof.note_finished(&dir);
     persistence
         .aof
@@ -291,19 +297,20 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
         .start(persistence, dir, Ok(file), reader, cut.selected);
     started.map_err(|e| e.to_string())?;
     cut_made();
-    let finished = write_base(persistence, cut, &temporary).and_then(|suffix| {
+    let finished = write_base(persistence, cut, &temporary, BaseSegments::default()).and_then(|base| {
         let dir = persistence
             .aof
             .dir()
             .ok_or("the append only file has just been turned off")?;
         let mut dir = dir.lock();
-        dir.finish_rewrite(first, suffix).map_err(|e| e.to_string())?;
+        base.install(persistence, &mut dir, first)?;
         persistence.aof.note_finished(&dir);
         Ok(())
     });
     match finished {
         Ok(()) => {
             persistence.aof.begun(persistence);
+            schedule_references(persistence);
             persistence
                 .aof
                 .rewriting
@@ -334,9 +341,9 @@ fn rewrite_while_disabled(
         dir.make_dir().map_err(|e| e.to_string())?;
         let cut = snapshots::cut(persistence, claim, BASE).map_err(|e| e.to_string())?;
         cut_made();
-        let suffix = write_base(persistence, cut, &dir.temporary_base())?;
+        let base = write_base(persistence, cut, &dir.temporary_base(), BaseSegments::default())?;
         let behind = dir.last_increment() + 1;
-        dir.finish_rewrite(behind, suffix).map_err(|e| e.to_string())
+        base.install(persistence, &mut dir, behind)
     })();
     persistence.aof.release();
     result
@@ -356,9 +363,9 @@ pub(super) fn create_at_startup(persistence: &Arc<Persistence>, mut dir: AofDir)
     let cut = cut.map_err(|e| e.to_string())?;
     let reader = reader.ok_or("the log has no end")?;
     let selected = cut.selected;
-    let suffix = write_base(persistence, cut, &dir.temporary_base())?;
+    let base = write_base(persistence, cut, &dir.temporary_base(), BaseSegments::default())?;
     let first = dir.last_increment() + 1;
-    dir.finish_rewrite(first, suffix).map_err(|e| e.to_string())?;
+    base.install(persistence, &mut dir, first)?;
     let file = dir.begin_increment();
     persistence.aof.note_finished(&dir);
     persistence
@@ -369,28 +376,68 @@ pub(super) fn create_at_startup(persistence: &Arc<Persistence>, mut dir: AofDir)
         .aof
         .rewriting
         .note_base(persistence.aof.current_size());
+    schedule_references(persistence);
     Ok(())
 }
 
-/// Writes the snapshot to a new base file and syncs it. Returns the suffix for the file's name.
+/// Returns `true` if a rewrite may refer to values on disk.
+fn may_refer(persistence: &Persistence) -> bool {
+    let config = &persistence.engine.config;
+    config.tier_durable() && config.aof_use_rdb_preamble()
+}
+
+/// Schedules a rewrite after the first base of an AOF, which contains all values, so that the next start is fast.
+fn schedule_references(persistence: &Persistence) {
+    if may_refer(persistence) && persistence.engine.cold.tier.usage().disk_values > 0 {
+        persistence.aof.rewriting.scheduled.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A base file that is synced, but not in the manifest yet.
+struct NewBase {
+    /// The suffix for the file's name.
+    suffix: &'static str,
+    segments: BaseSegments,
+}
+
+impl NewBase {
+    /// Calls [`AofDir::finish_rewrite`].
+    fn install(self, persistence: &Persistence, dir: &mut AofDir, first: u64) -> Result<(), String> {
+        let finish = || dir.finish_rewrite(first, self.suffix).map_err(|e| e.to_string());
+        persistence.engine.cold.tier.replace_base(&self.segments, finish)
+    }
+}
+
+/// Writes the snapshot to a new base file and syncs it. Values in `segments` are written as references.
 fn write_base(
     persistence: &Persistence,
-    cut: SnapshotPoint<'_>,
+    mut cut: SnapshotPoint<'_>,
     temporary: &Path,
-) -> Result<&'static str, String> {
+    segments: BaseSegments,
+) -> Result<NewBase, String> {
     let fs = &*persistence.saving.fs;
     let watcher = Progress(persistence);
     let unfinished = temporary.with_extension("tmp");
     if persistence.engine.config.aof_use_rdb_preamble() {
+        if let Some(list) = segments.list() {
+            cut.file.refer_to(&list, segments.groups());
+            cut.walker.skip_sweep();
+        }
         rdb::save(fs, temporary, &unfinished, cut.walker, cut.file, &watcher).map_err(|e| e.to_string())?;
-        return Ok("rdb");
+        return Ok(NewBase {
+            suffix: "rdb",
+            segments,
+        });
     }
     let mut prelude = cut.definitions;
     for code in &cut.libraries {
         holdfast_resp::encode_command(&mut prelude, &[b"FUNCTION", b"LOAD", code]);
     }
     write_commands(fs, temporary, &unfinished, cut.walker, &prelude, &watcher).map_err(|e| e.to_string())?;
-    Ok("aof")
+    Ok(NewBase {
+        suffix: "aof",
+        segments,
+    })
 }
 
 /// Starts a deferred rewrite, or an automatic one if the file has grown enough.
@@ -404,7 +451,9 @@ pub fn cron(persistence: &Arc<Persistence>) {
         return;
     }
     let wanted = persistence.engine.config.appendonly();
-    let missing = wanted && persistence.aof.state() == AofState::Off;
+    // An AOF that was turned off gets a last base with all values, because it would keep its segments for ever.
+    let needs_base = wanted || persistence.engine.cold.tier.is_needed_by_aof();
+    let missing = needs_base && persistence.aof.state() == AofState::Off;
     let due = missing || rewriting.scheduled.load(Ordering::Relaxed) || has_grown(persistence);
     if due && let Some(claim) = persistence.snapshots.claim(Purpose::Rewrite) {
         let _logged = begin_in_background(persistence, claim);
@@ -414,8 +463,17 @@ pub fn cron(persistence: &Arc<Persistence>) {
 fn has_grown(persistence: &Persistence) -> bool {
     let percentage = persistence.engine.config.auto_aof_rewrite_percentage();
     let least = persistence.engine.config.auto_aof_rewrite_min_size();
-    let size = persistence.aof.current_size();
-    if percentage == 0 || size <= least || persistence.aof.state() != AofState::On {
+    if percentage == 0 || persistence.aof.state() != AofState::On {
+        return false;
+    }
+    let tier = &persistence.engine.cold.tier;
+    if tier.waits_for_new_base() {
+        tracing::info!("Starting automatic rewriting of AOF to free space in tier-dir");
+        return true;
+    }
+    // A rewrite also frees the segments that only the old base needs.
+    let size = persistence.aof.current_size() + tier.usage().retained_bytes;
+    if size <= least {
         return false;
     }
     let base = persistence.aof.rewriting.base_size().max(1);

@@ -28,7 +28,7 @@ impl From<FileError> for LoadFailure {
     fn from(error: FileError) -> Self {
         let offset = match &error {
             FileError::Damaged { offset, .. } | FileError::Foreign { offset, .. } => *offset,
-            FileError::Magic | FileError::Version(_) => 0,
+            FileError::Magic | FileError::Version(_) | FileError::References(_) => 0,
             FileError::Checksum { .. } => u64::MAX,
         };
         Self {
@@ -151,6 +151,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
                 let raw = bytes.len() > MAX_EMBSTR_BYTES;
                 cooler.cool(key.name, ValueRef::Str { bytes, raw })
             }
+            NewValue::Value(Value::Cold(_)) => None,
             NewValue::Value(value) => cooler.cool(key.name, value.as_ref()),
         });
         let value = cold.map_or(value, |cold| NewValue::Value(Value::Cold(cold)));

@@ -16,7 +16,7 @@ use holdfast_engine::cold::LoadCooler;
 use holdfast_engine::definitions::{DEFINITIONS_AUX_FIELD, GRAPH_AUX_FIELD};
 use holdfast_engine::{Engine, memory};
 use holdfast_rdb::EncodingLimits;
-use holdfast_rdb::file::{Decoded, FileReader, Raw, RawBatch, RdbItem};
+use holdfast_rdb::file::{Decoded, FileReader, Raw, RawBatch, RdbItem, References};
 use holdfast_replication_log::{MAX_OFFSET, ReplId, ReplicationLog};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::NewValue;
@@ -69,6 +69,8 @@ pub struct LoadOptions {
     pub memory_limit: u64,
     /// Makes values cold when memory is short.
     pub cooler: Option<LoadCooler>,
+    /// The server whose own AOF starts with this file. Only such a file may refer to values in `tier-dir`.
+    pub base_of: Option<Arc<Engine>>,
 }
 
 impl LoadOptions {
@@ -86,7 +88,15 @@ impl LoadOptions {
             threads: cores.min(MAX_THREADS),
             memory_limit: memory::process_limit(),
             cooler: LoadCooler::new(engine),
+            base_of: None,
         }
+    }
+
+    fn open<R: Read>(&self, reader: R) -> Result<FileReader<R>, LoadError> {
+        let references = self.base_of.clone().map_or(References::Refuse, |engine| {
+            References::Follow(Box::new(move |list| engine.cold.tier.adopt(list)))
+        });
+        Ok(FileReader::new(reader, &self.limits, self.check)?.with_references(references))
     }
 }
 
@@ -157,7 +167,7 @@ pub fn load_stream(
     progress: &LoadProgress,
 ) -> Result<Loaded, LoadError> {
     let mut reader = MemoryGuard::new(reader, options.memory_limit);
-    let file = FileReader::new(&mut reader, &options.limits, options.check)?;
+    let file = options.open(&mut reader)?;
     let shared = Shared {
         target,
         options,
@@ -204,7 +214,7 @@ pub fn load_locked(
     options: &LoadOptions,
     progress: &LoadProgress,
 ) -> Result<Loaded, LoadError> {
-    let mut file = FileReader::new(reader, &options.limits, options.check)?;
+    let mut file = options.open(reader)?;
     let (mut loaded, mut progress_logger, mut load_delay) =
         (Loaded::default(), ProgressLogger::new(), LoadDelay::default());
     let mut inserter = Inserter::new(options, locked.keyspace());

@@ -31,6 +31,7 @@ fn options(threads: usize) -> LoadOptions {
         threads,
         memory_limit: u64::MAX,
         cooler: None,
+        base_of: None,
     }
 }
 

@@ -6,6 +6,7 @@ use holdfast_storage::user_data;
 use holdfast_storage::value::Value;
 
 use super::op;
+use super::references::{ReferenceReader, References};
 use crate::envelope::{Codec, Decompressor, EnvelopeError};
 use crate::error::RdbError;
 use crate::input::{RdbInput, StreamInput};
@@ -50,6 +51,9 @@ pub enum FileError {
         /// Description of the unsupported feature.
         what: String,
     },
+    /// The file refers to values on disk that are not available. The text says what to do.
+    #[error("{0}")]
+    References(String),
 }
 
 /// Formats the key for an error message.
@@ -115,6 +119,7 @@ pub struct FileReader<R> {
     pub(super) over: bool,
     /// True if the file has a checksum and it has been verified.
     verified: bool,
+    references: ReferenceReader,
 }
 
 impl<R: Read> FileReader<R> {
@@ -156,7 +161,20 @@ impl<R: Read> FileReader<R> {
             check,
             over: false,
             verified: false,
+            references: ReferenceReader::default(),
         })
+    }
+
+    /// Sets what happens to references to values on disk. By default they are refused.
+    #[must_use]
+    pub fn with_references(mut self, mode: References) -> Self {
+        self.references.mode = mode;
+        self
+    }
+
+    /// Returns the number of such references so far.
+    pub fn references(&self) -> u64 {
+        self.references.count
     }
 
     /// Returns the RDB format version.
@@ -241,8 +259,8 @@ impl<R: Read> FileReader<R> {
         self.input.is_at_end()
     }
 
-    /// Reads the start of the next item. If the item is a key, reads only the metadata that precedes the key name. Any
-    /// other item is read completely.
+    /// Reads the start of the next item. If the item is a key, reads only the metadata that precedes the key name. A
+    /// reference or any other item is read completely.
     pub(super) fn head(&mut self) -> Result<ItemHead, ItemFailure> {
         let input = &mut self.input;
         let (mut expire_at_ms, mut idle_s, mut freq) = (None, None, None);
@@ -283,6 +301,18 @@ impl<R: Read> FileReader<R> {
                     return Err(ItemFailure::Foreign(
                         "an unfinished Valkey slot import (finish or cancel it, then save again)".into(),
                     ));
+                }
+                op::SEGMENTS => self.references.open(&read::string(input)?)?,
+                op::REFERENCE => {
+                    let (key, index, stub) = (read::string(input)?, read::len(input)?, read::string(input)?);
+                    return Ok(ItemHead::Item(RdbItem::Record(RdbRecord {
+                        db: self.db,
+                        value: self.references.value(&key, index, &stub)?,
+                        key,
+                        expire_at_ms: expire_at_ms.filter(|at| *at >= 0),
+                        idle_s,
+                        freq,
+                    })));
                 }
                 op::EXPIRE_MS => expire_at_ms = Some(read::millis(input)?),
                 op::EXPIRE_S => {
@@ -399,12 +429,14 @@ pub(super) enum ItemFailure {
     /// Corrupt data, with the affected key if there is one.
     Damaged(Option<Vec<u8>>, RdbError),
     Foreign(String),
+    References(String),
 }
 
 impl ItemFailure {
     pub(super) fn at(self, offset: u64) -> FileError {
         match self {
             Self::Damaged(key, error) => FileError::Damaged { offset, key, error },
+            Self::References(text) => FileError::References(text),
             Self::Foreign(what) => FileError::Foreign { offset, what },
         }
     }

@@ -1,7 +1,11 @@
 //! Writes an RDB to a memory buffer, because a snapshot sink must not block on disk I/O. The caller drains the buffer
 //! in chunks.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use holdfast_storage::access;
+use holdfast_storage::cold::{ColdGroup, ColdRef};
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
 
@@ -47,6 +51,8 @@ pub struct FileWriter {
     /// collection that it receives element by element.
     stage: StagedKeys,
     trailer: Option<Trailer>,
+    /// The groups from [`Self::refer_to`] with their indexes, by address.
+    segments: HashMap<usize, (u64, Arc<ColdGroup>)>,
 }
 
 /// Auxiliary fields that follow the keys. They have one name, and each value is produced when it is written.
@@ -74,6 +80,7 @@ impl FileWriter {
             keys: 0,
             stage: StagedKeys::default(),
             trailer: None,
+            segments: HashMap::new(),
         }
     }
 
@@ -110,6 +117,16 @@ impl FileWriter {
         self.put(|w| {
             w.byte(op::FUNCTION)?;
             w.string(code)
+        });
+    }
+
+    /// Adds a list of segments. From now on, the values of their `groups` are written as references.
+    pub fn refer_to(&mut self, list: &[u8], groups: Vec<Arc<ColdGroup>>) {
+        let by_address = |(index, group)| (Arc::<ColdGroup>::as_ptr(&group).addr(), (index, group));
+        self.segments = (0..).zip(groups).map(by_address).collect();
+        self.put(|w| {
+            w.byte(op::SEGMENTS)?;
+            w.string(list)
         });
     }
 
@@ -227,7 +244,15 @@ impl FileWriter {
         }
     }
 
+    fn segment_index(&self, cold: ColdRef<'_>) -> Option<u64> {
+        Some(self.segments.get(&Arc::as_ptr(cold.group()).addr())?.0)
+    }
+
     fn key(&mut self, meta: &KeyMeta<'_>, ty: Type) {
+        self.key_with_code(meta, ty.code());
+    }
+
+    fn key_with_code(&mut self, meta: &KeyMeta<'_>, code: u8) {
         self.select(meta.db);
         let clocks = self.clocks;
         self.put(|w| {
@@ -242,17 +267,30 @@ impl FileWriter {
                 w.byte(op::IDLE)?;
                 w.len(access::lru_idle_ms(meta.access, clocks.now_ms) / 1000)?;
             }
-            w.byte(ty.code())?;
+            w.byte(code)?;
             w.string(meta.key)
         });
     }
 }
 
 impl SnapshotSink for FileWriter {
+    fn accepts_cold(&self, cold: ColdRef<'_>) -> bool {
+        self.segment_index(cold).is_some()
+    }
+
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
         self.keys += 1;
         if self.stage.add(meta, value) {
             return;
+        }
+        if let ValueRef::Cold(cold) = value
+            && let Some(index) = self.segment_index(cold)
+        {
+            self.key_with_code(meta, op::REFERENCE);
+            return self.put(|w| {
+                w.len(index)?;
+                w.string(cold.stub())
+            });
         }
         let format = self.format;
         self.key(meta, type_of(value, format));

@@ -46,6 +46,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         .help("Values on disk that are in memory too."),
         gauge("tier_live_bytes", Bytes, usage.live_bytes).help("Disk space of the values."),
         gauge("tier_file_bytes", Bytes, usage.file_bytes).help("Disk space of the values and the garbage."),
+        gauge("tier_retained_bytes", Bytes, usage.retained_bytes)
+            .help("Disk space that the next AOF rewrite frees."),
         gauge("tier_max_bytes", Bytes, usage.max_bytes).help("Effective value of tier-max-size."),
         gauge("tier_segments", Number, usage.segments).help("Files in tier-dir."),
         gauge("tier_pinned_bytes", Bytes, of(&cold.pinned_bytes))

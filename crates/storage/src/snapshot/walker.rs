@@ -69,7 +69,7 @@ impl<'k> Walker<'k> {
         })
     }
 
-    /// Reads values from disk one by one instead of reading all files. This is faster if the sink wants few keys.
+    /// Reads values from disk one by one instead of reading all files. This is faster if the sink needs few.
     pub fn skip_sweep(&mut self) {
         self.sweep = None;
     }
@@ -143,6 +143,7 @@ impl<'k> Walker<'k> {
             count += 1;
             if let Value::Cold(cold) = &image.value
                 && sink.wants(&image.key)
+                && !sink.accepts_cold(cold.as_ref())
             {
                 reads.extend(cold.as_ref().start_read());
                 cold_bytes += cold.as_ref().loaded_size();
@@ -160,8 +161,8 @@ impl<'k> Walker<'k> {
                 access: image.access,
             };
             match image.value.as_ref() {
-                ValueRef::Cold(cold) if sink.wants(&image.key) => sink.value(&meta, cold.load()?.as_ref()),
-                ValueRef::Cold(_) => {}
+                ValueRef::Cold(_) if !sink.wants(&image.key) => {}
+                ValueRef::Cold(cold) if !sink.accepts_cold(cold) => sink.value(&meta, cold.load()?.as_ref()),
                 value => sink.value(&meta, value),
             }
             let bytes = image.bytes;
@@ -356,7 +357,7 @@ fn take(
         ValueRef::Stream(stream) => stream.node_count() > 1,
         ValueRef::Extension(value) => value.elements() > 1,
         ValueRef::Cold(_) if !sink.wants(entry.key()) => return entry.set_epoch(epoch),
-        ValueRef::Cold(_) => true,
+        ValueRef::Cold(cold) => !sink.accepts_cold(cold),
         ValueRef::Int(_)
         | ValueRef::Str { .. }
         | ValueRef::Set(_)

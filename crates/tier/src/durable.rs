@@ -1,0 +1,205 @@
+//! Segments that outlast the process, because the base file of the AOF refers to them (ADR 0073).
+//!
+//! The base holds a list with all that is needed to read them. Lengths and strings are encoded as in RDB:
+//!
+//! ```text
+//!  | count | dictionary ... | count | id, size, index of the dictionary, checksum seed, key (empty: none) ... |
+//! ```
+//!
+//! Must not know: the rest of the base file, when it is written.
+
+use std::io;
+use std::sync::Arc;
+
+use holdfast_rdb::write::RdbWriter;
+use holdfast_rdb::{RdbError, read};
+use holdfast_storage::cold::ColdGroup;
+
+use crate::compress::Dictionary;
+use crate::files::{AofNeed, file_name};
+use crate::segment::{Secrets, Segment};
+use crate::tier::Tier;
+
+/// The segments to which a new base may refer. They are synced, and are not removed while this value exists.
+#[derive(Debug, Default)]
+pub struct BaseSegments(Vec<(Arc<Segment>, Arc<ColdGroup>)>);
+
+impl BaseSegments {
+    /// Returns the group of each segment, in the order of the list.
+    pub fn groups(&self) -> Vec<Arc<ColdGroup>> {
+        self.0.iter().map(|(_, group)| Arc::clone(group)).collect()
+    }
+
+    /// Returns the list for [`Tier::adopt`], or `None` if there are no segments. It contains keys and user data.
+    pub fn list(&self) -> Option<Vec<u8>> {
+        (!self.0.is_empty()).then(|| self.encode().expect("writing to memory cannot fail"))
+    }
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        let mut dictionaries: Vec<&Arc<Dictionary>> = Vec::new();
+        let mut segments = RdbWriter::new(Vec::new(), false);
+        segments.len(self.0.len() as u64)?;
+        for (segment, _) in &self.0 {
+            let known = (dictionaries.iter()).position(|known| Arc::ptr_eq(known, &segment.dictionary));
+            let index = known.unwrap_or_else(|| {
+                dictionaries.push(&segment.dictionary);
+                dictionaries.len() - 1
+            });
+            for number in [segment.id, segment.len(), index as u64, segment.secrets.seed] {
+                segments.len(number)?;
+            }
+            segments.string(segment.secrets.key.as_ref().map_or(&[], |key| key))?;
+        }
+        let mut list = RdbWriter::new(Vec::new(), false);
+        list.len(dictionaries.len() as u64)?;
+        for dictionary in dictionaries {
+            list.string(dictionary.bytes())?;
+        }
+        list.raw(segments.get_ref())?;
+        Ok(list.into_inner())
+    }
+
+    fn ids(&self) -> Vec<u64> {
+        self.0.iter().map(|(segment, _)| segment.id).collect()
+    }
+}
+
+/// One segment in the list of a base.
+struct ListEntry {
+    id: u64,
+    bytes: u64,
+    dictionary: Arc<Dictionary>,
+    secrets: Secrets,
+}
+
+/// Reverses [`BaseSegments::encode`].
+fn decode(mut list: &[u8]) -> Result<(Vec<Arc<Dictionary>>, Vec<ListEntry>), RdbError> {
+    let (input, mut dictionaries, mut entries) = (&mut list, Vec::new(), Vec::new());
+    for _ in 0..read::len(input)? {
+        let dictionary = Dictionary::new(read::string(input)?).ok_or(RdbError::Length)?;
+        dictionaries.push(Arc::new(dictionary));
+    }
+    for _ in 0..read::len(input)? {
+        let (id, bytes) = (read::len(input)?, read::len(input)?);
+        let dictionary = dictionaries.get(read::len(input)? as usize);
+        let (seed, key) = (read::len(input)?, read::string(input)?);
+        let key = (!key.is_empty()).then(|| key.try_into().map_err(|_| RdbError::Length));
+        entries.push(ListEntry {
+            id,
+            bytes,
+            dictionary: Arc::clone(dictionary.ok_or(RdbError::Length)?),
+            secrets: Secrets {
+                seed,
+                key: key.transpose()?,
+            },
+        });
+    }
+    Ok((dictionaries, entries))
+}
+
+impl Tier {
+    /// Closes the newest segment, and syncs all that are in use. A segment is left out if that fails, or if it lacks
+    /// the configured encryption. The base must then contain its values. May wait for the disk.
+    pub fn seal(&self) -> BaseSegments {
+        let Some(disk) = self.disk.get() else {
+            return BaseSegments::default();
+        };
+        let mut segments = {
+            let writer = &mut self.output.lock().writer;
+            writer.close(disk);
+            disk.complete_segments()
+        };
+        segments.retain(|(segment, _)| segment.sync());
+        let need = disk.files.need().map(|need| need.max(AofNeed::Maybe));
+        if !segments.is_empty()
+            && let Err(error) = need.and_then(|need| disk.files.set_need(need))
+        {
+            tracing::warn!("Cannot sync tier-dir, so the append only file gets all values: {error}");
+            segments.clear();
+        }
+        BaseSegments(segments)
+    }
+
+    /// Calls `install`, which must durably replace the base of the AOF with one that refers to `segments`. Then lets go
+    /// of the segments that only the old base needs.
+    ///
+    /// # Errors
+    /// Returns the error of `install`. The segments of both bases are then kept, because either may be on disk.
+    pub fn replace_base<E>(
+        &self,
+        segments: &BaseSegments,
+        install: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (Some(disk), ids) = (self.disk.get(), segments.ids()) else {
+            return install();
+        };
+        if ids.is_empty() && disk.has_retained() {
+            disk.record_need(AofNeed::Maybe);
+        }
+        disk.retain(|id, is_retained| is_retained || ids.contains(&id));
+        install()?;
+        disk.retain(|id, _| ids.contains(&id));
+        disk.record_need(if ids.is_empty() { AofNeed::No } else { AofNeed::Yes });
+        Ok(())
+    }
+
+    /// Opens the segments in the [`BaseSegments::list`] of the base that is being loaded, and returns their groups.
+    ///
+    /// # Errors
+    /// Returns a message that says what to do.
+    pub fn adopt(&self, list: &[u8]) -> Result<Vec<Arc<ColdGroup>>, String> {
+        let disk = self.disk.get().ok_or(
+            "it refers to values in a tier-dir, but none is set. Set tier-dir as it was when the file was written",
+        )?;
+        let (dictionaries, entries) =
+            decode(list).map_err(|error| format!("its list of segments is damaged: {error}"))?;
+        let adopt = |entry: ListEntry| {
+            let open = || {
+                let file = disk.files.open(entry.id, entry.bytes)?;
+                Ok(Segment::new(entry.id, file, entry.dictionary, entry.secrets).with_synced(entry.bytes))
+            };
+            disk.adopt(entry.id, open).map_err(|error| {
+                format!(
+                    "it needs the file {} in tier-dir: {error}. Set tier-dir as it was when the file was written. If \
+                     that directory is lost, remove the append only file, and restore from a replica or a backup",
+                    file_name(entry.id)
+                )
+            })
+        };
+        let groups = entries.into_iter().map(adopt).collect::<Result<_, _>>()?;
+        self.output.lock().compressor.resume(&dictionaries);
+        Ok(groups)
+    }
+
+    /// Returns `true` if the directory has segments of an earlier run that an AOF may need, and that are not adopted.
+    pub fn has_leftovers(&self) -> bool {
+        (self.disk.get()).is_some_and(|disk| !disk.leftovers.lock().is_empty())
+    }
+
+    /// Removes those segments. Call this once the base of the AOF has been loaded. Returns `false`, and removes nothing,
+    /// if they belong to another base.
+    #[must_use]
+    pub fn remove_leftovers(&self) -> bool {
+        let Some(disk) = self.disk.get() else {
+            return true;
+        };
+        let is_adopted = disk.has_retained();
+        if !is_adopted && !matches!(disk.files.need(), Ok(AofNeed::No | AofNeed::Maybe)) {
+            return false;
+        }
+        let leftovers = std::mem::take(&mut *disk.leftovers.lock());
+        leftovers.into_iter().for_each(|id| disk.remove_file(id));
+        disk.record_need(if is_adopted { AofNeed::Yes } else { AofNeed::No });
+        true
+    }
+
+    /// Returns `true` if the base of the AOF may refer to segments.
+    pub fn is_needed_by_aof(&self) -> bool {
+        self.disk.get().is_some_and(|disk| disk.has_retained())
+    }
+
+    /// Returns `true` if the disk is full, and a new base would free a good part of it.
+    pub fn waits_for_new_base(&self) -> bool {
+        self.disk.get().is_some_and(|disk| disk.waits_for_new_base())
+    }
+}

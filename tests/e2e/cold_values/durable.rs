@@ -1,0 +1,301 @@
+//! Tests `tier-durable`. The unit tests of the crate `tier` add power loss and failed syncs.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::ask;
+use holdfast_tests::client::Client;
+use holdfast_tests::faults::Failing;
+use holdfast_tests::server::{Binary, Options, Role, Server, copy_folder};
+use holdfast_tests::wait::{wait_for, wait_until};
+use tempfile::tempdir;
+
+use super::{KEYS, MAXMEMORY, VALUE_BYTES, fill, tier, tiered, verify};
+
+fn durable(dir: &Path) -> Options {
+    tiered()
+        .dir(dir)
+        .directive("tier-durable", "yes")
+        .directive("appendonly", "yes")
+        .directive("auto-aof-rewrite-percentage", "0")
+        .directive("rdbcompression", "no")
+}
+
+fn all_cold(dir: &Path) -> Options {
+    durable(dir).directive("cool-after-every-command", "yes")
+}
+
+fn start(options: &Options) -> Result<(Server, Client)> {
+    let server = Server::start(Role::Subject, options)?;
+    let client = server.connect()?;
+    Ok((server, client))
+}
+
+fn rewrite(client: &mut Client) -> Result<()> {
+    client.text(&["BGREWRITEAOF"])?;
+    wait_until("the rewrite ends", || {
+        Ok(ask::persistence(client, "aof_rewrite_in_progress")? == "0")
+    })?;
+    ensure!(ask::persistence(client, "aof_last_bgrewrite_status")? == "ok");
+    Ok(())
+}
+
+fn files(dir: &Path, suffix: &str) -> Result<Vec<std::path::PathBuf>> {
+    let mut files: Vec<_> = dir.read_dir()?.flatten().map(|file| file.path()).collect();
+    files.retain(|file| file.to_string_lossy().ends_with(suffix));
+    Ok(files)
+}
+
+/// Returns the log of a server that must refuse to start.
+fn refusal(options: &Options) -> Result<String> {
+    let mut server = Server::launch(Role::Subject, options)?;
+    wait_until("the server exits", || Ok(!server.is_running()?))?;
+    wait_for("the reason", || {
+        Ok(Some(server.log()).filter(|log| log.contains("Fatal error")))
+    })
+}
+
+#[test]
+fn a_rewrite_and_a_restart_cost_only_the_keys_and_the_hot_values() -> Result<()> {
+    let dir = tempdir()?;
+    let (server, mut client) = start(&durable(dir.path()))?;
+    fill(&mut client, 0..KEYS, 0)?;
+    rewrite(&mut client)?;
+    assert!(ask::number(&mut client, "persistence", "aof_base_size")? < MAXMEMORY);
+    let read = tier(&mut client, "tier_read_bytes")? + tier(&mut client, "tier_swept_bytes")?;
+    assert!(read < MAXMEMORY / 8, "{read}");
+    server.kill()?;
+
+    let (server, mut client) = start(&durable(dir.path()))?;
+    assert_eq!(tier(&mut client, "tier_reads")?, 0);
+    assert!(tier(&mut client, "tier_written_bytes")? < MAXMEMORY);
+    verify(&mut client, 0..KEYS, 0)?;
+    fill(&mut client, 0..KEYS, 1)?;
+    wait_until("only the base needs the old segments", || {
+        Ok(tier(&mut client, "tier_retained_bytes")? > (KEYS * VALUE_BYTES / 2) as u64)
+    })?;
+    server.kill()?;
+
+    let (_server, mut client) = start(&durable(dir.path()))?;
+    verify(&mut client, 0..KEYS, 1)?;
+    client.text(&["CONFIG", "SET", "auto-aof-rewrite-percentage", "100"])?;
+    client.text(&["CONFIG", "SET", "auto-aof-rewrite-min-size", "30mb"])?;
+    wait_until("a rewrite frees them", || {
+        Ok(
+            tier(&mut client, "tier_file_bytes")? < (KEYS * VALUE_BYTES * 8 / 5) as u64
+                && ask::persistence(&mut client, "aof_rewrites")? != "0",
+        )
+    })
+}
+
+#[test]
+fn writes_go_on_when_old_segments_fill_the_tier() -> Result<()> {
+    let dir = tempdir()?;
+    let options = durable(dir.path()).directive("tier-max-size", "28mb");
+    let (_server, mut client) = start(&options)?;
+    fill(&mut client, 0..KEYS, 0)?;
+    rewrite(&mut client)?;
+    client.text(&["FLUSHALL"])?;
+    // Growth alone does not start a rewrite.
+    client.text(&["CONFIG", "SET", "auto-aof-rewrite-min-size", "1gb"])?;
+    client.text(&["CONFIG", "SET", "auto-aof-rewrite-percentage", "100"])?;
+    for first in (0..KEYS).step_by(100) {
+        wait_until("there is room", || {
+            Ok(super::try_fill(&mut client, first..first + 100, 1)?.is_none())
+        })?;
+    }
+    verify(&mut client, (0..KEYS).step_by(10), 1)
+}
+
+#[test]
+fn every_type_survives_with_compression_and_encryption() -> Result<()> {
+    let dir = tempdir()?;
+    let key_file = dir.path().join("keys");
+    std::fs::write(&key_file, format!("first {}\n", "ab".repeat(32)))?;
+    let options = all_cold(dir.path())
+        .directive("value-compression", "yes")
+        .directive("encryption-key-file", &key_file.to_string_lossy());
+    let (server, mut client) = start(&options)?;
+    fill(&mut client, 0..200, 0)?;
+    for line in [
+        "FT.CREATE index SCHEMA f TAG",
+        "HSET hash f secret",
+        "RPUSH list secret b",
+        "SADD set 1 2",
+        "ZADD zset 1 secret",
+        "XADD stream 1-1 f secret",
+        "JSON.SET json $ [1,2]",
+        "BF.ADD bloom secret",
+        "SELECT 3",
+        "SET expiring secret EX 100000",
+    ] {
+        ask::text(&mut client, line)?;
+    }
+    let digest = ask::digest(&mut client)?;
+    rewrite(&mut client)?;
+    client.text(&["DEBUG", "LOADAOF"])?;
+    assert_eq!(ask::digest(&mut client)?, digest);
+    server.kill()?;
+
+    let (_server, mut client) = start(&options)?;
+    assert_eq!(tier(&mut client, "tier_written_bytes")?, 0);
+    assert_eq!(ask::digest(&mut client)?, digest);
+    wait_until("the index is built", || {
+        let found = client.command("FT.SEARCH index @f:{secret} NOCONTENT")?;
+        Ok(found.lines().concat().contains("hash"))
+    })?;
+    for folder in ["tier", "appendonlydir"] {
+        for file in files(&dir.path().join(folder), "")? {
+            assert!(!std::fs::read(file)?.windows(6).any(|part| part == b"secret"));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_server_that_lacks_either_directory_refuses_to_start_and_deletes_nothing() -> Result<()> {
+    let (own, other) = (tempdir()?, tempdir()?);
+    for dir in [&own, &other] {
+        let (_server, mut client) = start(&all_cold(dir.path()))?;
+        fill(&mut client, 0..50, 0)?;
+        rewrite(&mut client)?;
+    }
+    let options = || all_cold(own.path());
+    // A start without the volume has left an empty AOF.
+    let empty = || options().directive("appenddirname", "fresh");
+    drop(start(&empty().directive("tier-dir", "unused"))?);
+    let foreign = other.path().join("tier");
+    let base = files(&own.path().join("appendonlydir"), ".base.rdb")?
+        .pop()
+        .context("a base")?;
+    std::fs::copy(&base, own.path().join("dump.rdb"))?;
+    for (options, reason) in [
+        (options().directive("tier-dir", ""), "but none is set"),
+        (options().directive("tier-dir", "empty"), "it needs the file"),
+        (
+            options().directive("tier-dir", &foreign.to_string_lossy()),
+            "it needs the file",
+        ),
+        (options().directive("appendonly", "no"), "appendonly is off"),
+        (empty(), "the one in dir is another"),
+        (
+            options().directive("appenddirname", "other"),
+            "that file is missing",
+        ),
+        (
+            tiered().dir(own.path()).directive("tier-dir", "empty"),
+            "Use a snapshot",
+        ),
+    ] {
+        let log = refusal(&options)?;
+        assert!(log.contains(reason), "{reason}: {log}");
+    }
+    let program = Binary::find(Role::Subject)?;
+    let checked = Command::new(program.path())
+        .arg("check-rdb")
+        .arg(&base)
+        .output()?;
+    assert!(String::from_utf8(checked.stdout)?.contains("50 more keys"));
+    verify(&mut start(&all_cold(other.path()))?.1, 0..50, 0)?;
+
+    let (server, mut client) = start(&options())?;
+    client.text(&["CONFIG", "SET", "tier-durable", "no"])?;
+    rewrite(&mut client)?;
+    assert!(!own.path().join("tier/needed-by-aof").exists());
+    server.kill()?;
+    verify(&mut start(&options().directive("tier-dir", ""))?.1, 0..50, 0)
+}
+
+#[test]
+fn turning_the_aof_off_and_on_releases_and_refers_to_the_segments() -> Result<()> {
+    let dir = tempdir()?;
+    let (server, mut client) = start(&all_cold(dir.path()))?;
+    fill(&mut client, 0..50, 0)?;
+    rewrite(&mut client)?;
+    let marker = dir.path().join("tier/needed-by-aof");
+    client.text(&["CONFIG", "SET", "appendonly", "no"])?;
+    wait_until("the base has all values", || Ok(!marker.exists()))?;
+    client.text(&["CONFIG", "SET", "appendonly", "yes"])?;
+    wait_until("the base refers to segments", || {
+        Ok(marker.metadata().is_ok_and(|marker| marker.len() > 0))
+    })?;
+    server.kill()?;
+    let (_server, mut client) = start(&all_cold(dir.path()))?;
+    assert_eq!(tier(&mut client, "tier_written_bytes")?, 0);
+    verify(&mut client, 0..50, 0)
+}
+
+#[test]
+fn a_logged_command_on_a_damaged_value_is_skipped_only_on_request() -> Result<()> {
+    let dir = tempdir()?;
+    let (server, mut client) = start(&all_cold(dir.path()))?;
+    fill(&mut client, 0..2, 0)?;
+    rewrite(&mut client)?;
+    let segment = files(&dir.path().join("tier"), ".segment")?.remove(0);
+    client.command("APPEND k0 more")?;
+    server.terminate()?;
+    let mut bytes = std::fs::read(&segment)?;
+    bytes[100] ^= 1;
+    std::fs::write(&segment, bytes)?;
+    let log = refusal(&all_cold(dir.path()))?;
+    assert!(
+        log.contains("'k0'") && log.contains("tier-skip-unreadable"),
+        "{log}"
+    );
+    let (_server, mut client) = start(&all_cold(dir.path()).directive("tier-skip-unreadable", "yes"))?;
+    assert!(client.command("GET k0")?.is_error());
+    verify(&mut client, 1..2, 0)
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_kill_at_any_file_operation_of_a_rewrite_loses_nothing() -> Result<()> {
+    let template = tempdir()?;
+    let (server, mut client) = start(&all_cold(template.path()))?;
+    fill(&mut client, 0..10, 0)?;
+    rewrite(&mut client)?;
+    fill(&mut client, 10..20, 0)?;
+    rewrite(&mut client)?;
+    // The next rewrite keeps one segment, adds one and frees one.
+    fill(&mut client, 10..20, 1)?;
+    server.terminate()?;
+    let mut kills = 0;
+    // strace counts the calls of each name and thread separately.
+    for call in [
+        "openat",
+        "pwrite64",
+        "fsync",
+        "fdatasync",
+        "?rename,?renameat",
+        "?unlink,unlinkat",
+    ] {
+        for nth in 1.. {
+            let dir = tempdir()?;
+            copy_folder(template.path(), dir.path())?;
+            let (server, mut client) = start(&all_cold(dir.path()))?;
+            let killing = Failing::begin(&server, call, None, &format!("signal=KILL:when={nth}"))?;
+            // INFO would open files.
+            let has_survived = client.text(&["BGREWRITEAOF"]).and_then(|_| {
+                wait_until("the rewrite ends", || {
+                    client.text(&["PING"])?;
+                    Ok(server.log().contains("rewrite finished successfully")
+                        && files(&dir.path().join("tier"), ".segment")?.len() == 2)
+                })
+            });
+            killing.abandon();
+            drop(server);
+            let (_server, mut client) =
+                start(&all_cold(dir.path())).with_context(|| format!("{call} {nth}"))?;
+            verify(&mut client, 0..10, 0)?;
+            verify(&mut client, 10..20, 1)?;
+            if has_survived.is_ok() {
+                break;
+            }
+            kills += 1;
+            ensure!(nth < 50, "{call}: {has_survived:?}");
+        }
+    }
+    ensure!(kills >= 15, "{kills} kills");
+    Ok(())
+}
