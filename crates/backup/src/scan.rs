@@ -14,6 +14,7 @@ use holdfast_persistence_files::encryption::{EncryptWriter, KeyRing};
 use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::file::FileWriter;
 use holdfast_replication::Replication;
+use holdfast_storage::cold::Part;
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress};
 use holdfast_storage::value::{Kind, ValueRef};
@@ -214,6 +215,15 @@ impl SnapshotSink for OwnedKeys<'_> {
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
         if self.accept(meta) {
             self.file.value(meta, value);
+        }
+    }
+
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &Part) {
+        if part.is_first {
+            self.is_skipping = !self.accept(meta);
+        }
+        if !self.is_skipping {
+            self.file.part(meta, whole, part);
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::{Config, Param};
 use holdfast_storage::cold::ColdValue;
-use holdfast_storage::value::ValueRef;
+use holdfast_storage::value::{Value, ValueMut, ValueRef};
 use holdfast_tier::{Conditions, Cooler, Directory, Tier, TierSettings};
 use parking_lot::{Condvar, Mutex};
 
@@ -170,6 +170,21 @@ impl LoadCooler {
                 is_cooling: false,
             }
         })
+    }
+
+    /// Returns `true` if values go to disk. Only then can nodes go cold.
+    pub fn has_disk(&self) -> bool {
+        self.engine.cold.tier.has_disk()
+    }
+
+    /// Like [`Self::cool`], but makes the nodes of a long list or stream cold in place.
+    pub fn cool_value(&mut self, key: &[u8], value: &mut Value) -> Option<ColdValue> {
+        let max_bytes = Conditions::max_value_bytes(self.engine.memory_limit());
+        if self.has_disk() && value.as_ref().is_long(max_bytes) {
+            ValueMut::of(value).cool_nodes(&mut |node| self.cool(b"", node));
+            return None;
+        }
+        self.cool(key, value.as_ref())
     }
 
     /// Returns the value to insert instead of `value`, if any. May wait for the disk.

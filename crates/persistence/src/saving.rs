@@ -237,12 +237,16 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
     let libraries = persistence.engine.scripts.libraries.get();
     let file = snapshots::begin_file(persistence, locked, &libraries, HeaderOptions::default());
     let mut places = locked_shard_dbs(locked).into_iter();
+    let mut writer = holdfast_storage::snapshot::LockedWriter::default();
     let path = path(persistence);
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
+        if writer.write_part(file).map_err(std::io::Error::other)? {
+            return Ok(true);
+        }
         let Some((shard, db)) = places.next() else {
             return Ok(false);
         };
-        let written = holdfast_storage::snapshot::write_all(locked.shard_ref(shard), db, file);
+        let written = writer.write_keys(locked.shard_ref(shard), db, file);
         written.map(|()| true).map_err(std::io::Error::other)
     });
     match saved {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use holdfast_storage::cold::CoolNode;
 use holdfast_storage::encoding::listpack::Listpack;
 use holdfast_storage::types::list::{List, ListLimits, ListNode, NodeRef};
 
@@ -20,6 +21,11 @@ const PACKED: u64 = 2;
 
 pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, list: &List) -> io::Result<()> {
     w.len(list.node_count() as u64)?;
+    write_nodes(w, list)
+}
+
+/// Writes the nodes of a list without their number.
+pub(crate) fn write_nodes<W: Write>(w: &mut RdbWriter<W>, list: &List) -> io::Result<()> {
     for node in list.nodes() {
         match node {
             NodeRef::Packed(pack) => write_node(w, pack.as_bytes())?,
@@ -43,10 +49,15 @@ pub(crate) fn write_packed<W: Write>(w: &mut RdbWriter<W>, pack: &[u8]) -> io::R
     write_node(w, pack)
 }
 
-pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ListLimits) -> Result<List, RdbError> {
+pub(crate) fn read(
+    input: &mut impl RdbInput,
+    ty: Type,
+    limits: &ListLimits,
+    cool: Option<&mut CoolNode<'_>>,
+) -> Result<List, RdbError> {
     let list = match ty {
-        Type::ListQuicklist => read_nodes(input, limits, ziplist_node)?,
-        Type::ListQuicklist2 => read_nodes(input, limits, node)?,
+        Type::ListQuicklist => read_nodes(input, limits, cool, ziplist_node)?,
+        Type::ListQuicklist2 => read_nodes(input, limits, cool, node)?,
         Type::ListZiplist => {
             let bytes = read::string(input)?;
             let mut list = List::new();
@@ -74,11 +85,16 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ListLimits) -> 
 fn read_nodes<I: RdbInput>(
     input: &mut I,
     limits: &ListLimits,
+    mut cool: Option<&mut CoolNode<'_>>,
     read: impl Fn(&mut I) -> Result<Option<ListNode>, RdbError>,
 ) -> Result<List, RdbError> {
     let mut nodes = Vec::new();
     for _ in 0..count(input)? {
-        nodes.extend(read(input)?);
+        let node = read(input)?.map(|node| match &mut cool {
+            Some(cool) if !nodes.is_empty() => node.cooled(cool),
+            Some(_) | None => node,
+        });
+        nodes.extend(node);
     }
     Ok(List::from_nodes(nodes, limits))
 }

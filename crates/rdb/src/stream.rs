@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use holdfast_storage::cold::CoolNode;
 use holdfast_storage::types::stream::{
     ConsumerGroup, Damaged, Dedup, DedupLimits, Restore, Stream, StreamId,
 };
@@ -56,12 +57,23 @@ impl StreamLayout {
 
 /// Writes a stream as type `ty`, which must be [`Type::StreamListpacks2`] or newer.
 pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, stream: &Stream, ty: Type) -> io::Result<()> {
-    let layout = StreamLayout::of(ty);
     w.len(stream.node_count() as u64)?;
+    write_nodes(w, stream)?;
+    write_state(w, stream, ty)
+}
+
+/// Writes the nodes of a stream without their number.
+pub(crate) fn write_nodes<W: Write>(w: &mut RdbWriter<W>, stream: &Stream) -> io::Result<()> {
     for (first, pack) in stream.nodes() {
         w.string(&first.to_bytes())?;
         w.string(pack.as_bytes())?;
     }
+    Ok(())
+}
+
+/// Writes all that follows the nodes.
+pub(crate) fn write_state<W: Write>(w: &mut RdbWriter<W>, stream: &Stream, ty: Type) -> io::Result<()> {
+    let layout = StreamLayout::of(ty);
     w.len(stream.len())?;
     put_id(w, stream.last_id())?;
     put_id(w, stream.first_id())?;
@@ -137,13 +149,20 @@ fn put_id<W: Write>(w: &mut RdbWriter<W>, id: StreamId) -> io::Result<()> {
     w.len(id.seq)
 }
 
-pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbError> {
+pub(crate) fn read(
+    input: &mut impl RdbInput,
+    ty: Type,
+    mut cool: Option<&mut CoolNode<'_>>,
+) -> Result<Stream, RdbError> {
     let layout = StreamLayout::of(ty);
     let mut stream = Stream::new();
     for _ in 0..read::len(input)? {
         let first = read::string(input)?;
         let first = <[u8; 16]>::try_from(first).map_err(|_| Damaged::Node)?;
         stream.restore_node(StreamId::from_bytes(first), &packed_bytes(input)?)?;
+        if let Some(cool) = &mut cool {
+            stream.cool_restored(cool);
+        }
     }
     let (len, last_id) = (read::len(input)?, id(input)?);
     if layout.counters {

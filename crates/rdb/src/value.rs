@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
+use holdfast_storage::cold::CoolNode;
 use holdfast_storage::encoding::entry::MAX_INLINE_BYTES;
 use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
 use holdfast_storage::encoding::listpack::{self, Item, Listpack};
@@ -75,10 +76,20 @@ pub fn write_value<W: Write>(w: &mut RdbWriter<W>, value: ValueRef<'_>, format: 
 /// # Errors
 /// Returns an error if the bytes are not a valid value of this type, or [`RdbError::Empty`] for an empty collection.
 pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) -> Result<Value, RdbError> {
+    read_cooling(input, ty, limits, None)
+}
+
+/// Like [`read_value`], but offers the nodes of a list or stream to `cool` as they arrive.
+pub(crate) fn read_cooling(
+    input: &mut impl RdbInput,
+    ty: Type,
+    limits: &EncodingLimits,
+    cool: Option<&mut CoolNode<'_>>,
+) -> Result<Value, RdbError> {
     match ty {
         Type::String => read_string(input),
         Type::List | Type::ListZiplist | Type::ListQuicklist | Type::ListQuicklist2 => {
-            list::read(input, ty, &limits.list).map(Value::List)
+            list::read(input, ty, &limits.list, cool).map(Value::List)
         }
         Type::Set | Type::SetIntset | Type::SetListpack => set::read(input, ty, &limits.set).map(Value::Set),
         Type::Zset | Type::Zset2 | Type::ZsetZiplist | Type::ZsetListpack => {
@@ -97,7 +108,7 @@ pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) 
         | Type::StreamListpacks2
         | Type::StreamListpacks3
         | Type::StreamListpacks4
-        | Type::StreamListpacks5 => stream::read(input, ty).map(Value::Stream),
+        | Type::StreamListpacks5 => stream::read(input, ty, cool).map(Value::Stream),
         Type::Module | Type::Module2 | Type::Array => extension::read(input, ty).map(Value::Extension),
     }
 }

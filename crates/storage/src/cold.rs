@@ -15,14 +15,19 @@
 
 mod copies;
 mod hand;
+mod nodes;
 
 pub(crate) use copies::Copies;
 pub use hand::{CoolingRule, Hand, HandStep, MIN_COLD_BYTES};
+pub use nodes::{CoolNode, LONG_VALUE_BYTES, NeededNodes, NodeRecord, Part, PartCursor};
+pub(crate) use nodes::{NodeInfo, NodePosition, NodeSequence, RECORD_BYTES, unexpected_cold_node};
 
 use std::fmt::Debug;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+
+use parking_lot::Mutex;
 
 use crate::encoding::entry::Entry;
 use crate::features::{DataFeature, DataFeatures};
@@ -102,6 +107,8 @@ pub struct ColdGroup {
     is_on_disk: bool,
     values: AtomicU64,
     bytes: AtomicU64,
+    /// The nodes that were written to this group. Some may have moved since.
+    nodes: Mutex<Vec<Weak<NodeRecord>>>,
 }
 
 impl ColdGroup {
@@ -112,12 +119,24 @@ impl ColdGroup {
             is_on_disk,
             values: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            nodes: Mutex::default(),
         })
     }
 
     /// Returns the number of values that are in use.
     pub fn values(&self) -> u64 {
         self.values.load(Relaxed)
+    }
+
+    /// Returns the records of the nodes that were written to this group. Cleaning may have moved some to another.
+    pub fn nodes(&self) -> Vec<Arc<NodeRecord>> {
+        self.nodes.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Returns `false` if the group seems to hold only nodes. The answer may be wrong while records move.
+    pub fn has_whole_values(&self) -> bool {
+        let nodes = self.nodes.lock();
+        self.values() > nodes.iter().filter(|node| node.strong_count() > 0).count() as u64
     }
 
     /// Returns the bytes of the values that are in use.
@@ -166,12 +185,15 @@ pub struct ColdForm {
 
 impl ColdForm {
     /// Returns `None` if the value cannot go cold. A hash with expiring fields cannot, because expiry must read it. Nor
-    /// can a stream that remembers idempotent IDs, because its RDB form lacks their arrival times.
+    /// can a stream that remembers idempotent IDs, because its RDB form lacks their arrival times, or a value with
+    /// cold nodes.
     pub fn of(value: ValueRef<'_>) -> Option<Self> {
         if let ValueRef::Cold(cold) = value {
             return Some(cold.form());
         }
-        if matches!(value, ValueRef::Stream(stream) if stream.dedup().producers().len() > 0) {
+        if matches!(value, ValueRef::Stream(stream) if stream.dedup().producers().len() > 0)
+            || value.has_cold_nodes()
+        {
             return None;
         }
         let (features, form) = (DataFeatures::of(value), (value.kind(), value.encoding()));

@@ -31,12 +31,12 @@ mod tests;
 mod walker;
 
 pub use cut::SnapshotCut;
-pub(crate) use cut::keep;
+pub(crate) use cut::{Image, keep};
 pub use items::{Element, KeyMeta, SnapshotError};
 pub use pressure::{Pressure, PressureWatcher};
 pub use walker::Walker;
 
-use crate::cold::ColdRef;
+use crate::cold::{ColdRef, Part, PartCursor};
 use crate::encoding::entry::Entry;
 use crate::keyspace::Shard;
 use crate::value::{Kind, ValueRef};
@@ -53,6 +53,8 @@ pub trait SnapshotSink {
     }
     /// Writes a whole value. It is cold only if [`Self::accepts_cold`] allows that.
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>);
+    /// Writes the next part of a long list or stream. `whole` may have cold nodes, but `part` has none.
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &Part);
     /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. The elements of a set or hash
     /// then arrive in arbitrary order, and expired hash fields are included. The elements of a sorted set arrive in
     /// nearly sorted order.
@@ -74,15 +76,49 @@ pub enum WalkProgress {
     Done,
 }
 
-/// Writes the current keys of one database in a locked shard, without taking a snapshot.
-///
-/// # Errors
-/// Returns an error if a cold value cannot be loaded.
-pub fn write_all(shard: &Shard, db: u32, sink: &mut impl SnapshotSink) -> Result<(), SnapshotError> {
-    for entry in shard.dbs[db as usize].table.iter() {
-        entry.with_loaded(|entry| sink.value(&meta_of(entry, db), entry.value()))?;
+/// Writes the current keys of locked shards, without taking a snapshot.
+#[derive(Debug, Default)]
+pub struct LockedWriter {
+    /// The long values that are not written yet.
+    long: Vec<Image>,
+    cursor: PartCursor,
+}
+
+impl LockedWriter {
+    /// Writes the keys of one database in a shard, except for those that [`Self::write_part`] writes.
+    ///
+    /// # Errors
+    /// Returns an error if a cold value cannot be loaded.
+    pub fn write_keys(
+        &mut self,
+        shard: &Shard,
+        db: u32,
+        sink: &mut impl SnapshotSink,
+    ) -> Result<(), SnapshotError> {
+        for entry in shard.dbs[db as usize].table.iter() {
+            match entry.value().has_cold_nodes() {
+                true => self.long.push(Image::new(entry, db, entry.value().duplicate())),
+                false => entry.with_loaded(|entry| sink.value(&meta_of(entry, db), entry.value()))?,
+            }
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Writes a part of a value with cold nodes. Returns `false` if there is none left.
+    ///
+    /// # Errors
+    /// Returns an error if a cold node cannot be loaded.
+    pub fn write_part(&mut self, sink: &mut impl SnapshotSink) -> Result<bool, SnapshotError> {
+        while let Some(image) = self.long.last() {
+            if let Some(part) = self.cursor.next(image.value.as_ref()) {
+                sink.part(&image.meta(), image.value.as_ref(), &part.load(&image.key)?);
+                return Ok(true);
+            }
+            self.long.pop();
+            self.cursor = PartCursor::default();
+        }
+        Ok(false)
+    }
 }
 
 fn meta_of(entry: &Entry, db: u32) -> KeyMeta<'_> {

@@ -61,6 +61,12 @@ impl SnapshotSink for Sum {
             other => panic!("{:?} comes in elements", other.kind()),
         }
     }
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &holdfast_storage::cold::Part) {
+        self.value(meta, part.nodes.as_ref());
+        if let (ValueRef::Stream(stream), true) = (whole, part.is_last) {
+            self.value(meta, ValueRef::Stream(&stream.without_entries()));
+        }
+    }
     fn begin(&mut self, _: &KeyMeta<'_>, _: Kind, _: usize) {}
     fn element(&mut self, element: Element<'_>) {
         match element {

@@ -3,12 +3,14 @@
 //!
 //! Must not know: how memory is measured, the clients that wait for room.
 
+use std::collections::HashMap;
+use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_rdb::exact;
 use holdfast_storage::access::AccessPolicy;
-use holdfast_storage::cold::{ColdForm, ColdRecord, ColdValue, CoolingRule, Hand};
+use holdfast_storage::cold::{ColdForm, ColdRecord, ColdValue, CoolingRule, Hand, NodeRecord};
 use holdfast_storage::keyspace::Keyspace;
 use holdfast_storage::value::ValueRef;
 
@@ -85,7 +87,8 @@ pub struct Cooler {
     is_exhausted: bool,
     /// The number of turns in a row in which no value has moved.
     idle_turns: u8,
-    cleaning: Option<SegmentScan>,
+    /// The segment that is being cleaned, and its nodes by their offsets.
+    cleaning: Option<(SegmentScan, HashMap<u64, Weak<NodeRecord>>)>,
 }
 
 /// What one turn of the moving hand has found so far.
@@ -208,7 +211,12 @@ impl Cooler {
 
     /// Moves some live records out of a segment. Returns `true` if there may be more to do.
     fn clean(&mut self, tier: &Tier, disk: &Disk, keyspace: &Keyspace) -> bool {
-        let Some(mut scan) = self.cleaning.take().or_else(|| disk.start_cleaning()) else {
+        let start = || {
+            let scan = disk.start_cleaning()?;
+            let nodes = scan.nodes();
+            Some((scan, nodes))
+        };
+        let Some((mut scan, nodes)) = self.cleaning.take().or_else(start) else {
             return false;
         };
         let mut scanned_bytes = 0;
@@ -219,12 +227,20 @@ impl Cooler {
                 add(&tier.counters.cleaned_bytes, found.place.len);
                 moved.ok().flatten().ok_or(())
             };
-            if keyspace.move_record(&found, write_again).is_err() {
+            let moved = match nodes.get(&found.place.offset).map(Weak::upgrade) {
+                None => keyspace.move_record(&found, write_again),
+                Some(None) => Ok(()),
+                Some(Some(node)) => {
+                    let form = node.get(b"").map(|cold| cold.as_ref().form());
+                    form.ok_or(()).and_then(write_again).map(|cold| node.set(cold))
+                }
+            };
+            if moved.is_err() {
                 return false;
             }
             scanned_bytes += found.place.len;
             if scanned_bytes >= CLEANING_STEP_BYTES {
-                self.cleaning = Some(scan);
+                self.cleaning = Some((scan, nodes));
                 break;
             }
         }

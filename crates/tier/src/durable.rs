@@ -109,7 +109,7 @@ impl Tier {
             writer.close(disk);
             disk.complete_segments()
         };
-        segments.retain(|(segment, _)| segment.sync());
+        segments.retain(|(segment, group)| group.has_whole_values() && segment.sync());
         let need = disk.files.need().map(|need| need.max(AofNeed::Maybe));
         if !segments.is_empty()
             && let Err(error) = need.and_then(|need| disk.files.set_need(need))

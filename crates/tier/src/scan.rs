@@ -2,9 +2,10 @@
 //!
 //! Must not know: the keyspace.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use holdfast_storage::cold::{ColdError, ColdForm, ColdGroup, ColdRecord, ColdRef, ColdSweep};
+use holdfast_storage::cold::{ColdError, ColdForm, ColdGroup, ColdRecord, ColdRef, ColdSweep, NodeRecord};
 use holdfast_storage::value::Value;
 
 use crate::segment::{HEADER_BYTES, Place, RECORD_UNIT_BYTES, Record, Segment};
@@ -44,6 +45,17 @@ impl SegmentScan {
             buffer: Vec::new(),
             buffer_offset: 0,
         }
+    }
+
+    /// Returns the records of the nodes in the segment, by their offsets.
+    pub(crate) fn nodes(&self) -> HashMap<u64, Weak<NodeRecord>> {
+        let by_offset = |node: Arc<NodeRecord>| {
+            let cold = node.get(b"")?;
+            let is_here = Arc::as_ptr(cold.as_ref().group()) == self.group.as_ptr();
+            is_here.then(|| (Place::decode(cold.as_ref().data()).offset, Arc::downgrade(&node)))
+        };
+        let nodes = self.group.upgrade().map(|group| group.nodes());
+        nodes.into_iter().flatten().filter_map(by_offset).collect()
     }
 
     /// Returns the next record that can be read. Ends early when no key uses the segment any more.
@@ -127,7 +139,9 @@ impl ColdSweep for Sweep {
                 return Some(self.record.insert(record));
             }
             let (segment, group) = self.segments.pop()?;
-            let alive = segment.upgrade().zip(group.upgrade());
+            let alive = segment
+                .upgrade()
+                .zip(group.upgrade().filter(|group| group.has_whole_values()));
             self.scan = alive.map(|(segment, group)| SegmentScan::new(&segment, &group));
         }
     }

@@ -6,6 +6,7 @@ use holdfast_persistence_files::aof::Commands;
 use holdfast_rdb::file::RdbRecord;
 use holdfast_rdb::{Dialect, payload};
 use holdfast_resp::{RespValue, decode_value};
+use holdfast_storage::cold::PartCursor;
 use holdfast_storage::snapshot::{KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
 
@@ -100,7 +101,7 @@ impl RestoreNode {
         if size > self.max_command_bytes.min(MAX_COLLECTION_BYTES)
             && matches!(
                 value.as_ref().kind(),
-                Kind::List | Kind::Set | Kind::Hash | Kind::Zset
+                Kind::List | Kind::Set | Kind::Hash | Kind::Zset | Kind::Stream
             )
         {
             drop(dump);
@@ -134,7 +135,14 @@ impl RestoreNode {
             access: 0,
         };
         let mut commands = Commands::default();
-        commands.value(&meta, value);
+        if value.kind() == Kind::Stream {
+            let mut parts = PartCursor::default();
+            while let Some(part) = parts.next(value) {
+                commands.part(&meta, value, &part);
+            }
+        } else {
+            commands.value(&meta, value);
+        }
         self.link.queue(&[b"DEL", &record.key]);
         let mut rest = &commands.take()[..];
         while let Some((command, size)) = decode_value(rest).map_err(failed)? {

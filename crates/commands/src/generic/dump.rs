@@ -30,6 +30,7 @@ pub(crate) const DUMP: Command = Command {
 
 fn dump(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (compress, dialect) = (ctx.limits.rdb_compression, ctx.limits.rdb_dialect);
+    ctx.data.warm_all_nodes(args.get(1))?;
     match ctx.data.get(args.get(1)) {
         None => ctx.reply.null(),
         Some(value) => ctx.reply.bulk(&payload::dump(value, compress, dialect)),

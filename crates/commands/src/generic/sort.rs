@@ -191,6 +191,7 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
         })
     };
     let in_script = ctx.in_script;
+    ctx.data.warm_all_nodes(key)?;
     match ctx.data.get(key) {
         None => whole(Vec::new()),
         Some(ValueRef::Cold(cold)) => cold.unexpected(),

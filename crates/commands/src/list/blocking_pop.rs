@@ -2,7 +2,7 @@
 
 use holdfast_storage::types::list::{List, ListEnd};
 
-use super::ends::{pop_word, popped, write};
+use super::ends::{pop_word, popped, warm_end, write};
 use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
@@ -62,6 +62,7 @@ fn blocking_pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResul
     let limits = &ctx.limits.list;
     for i in keys.clone() {
         let key = args.get(i);
+        warm_end(&mut ctx.data, key, end, 1)?;
         let Some(mut list) = ctx.data.edit::<List>(key)? else {
             continue;
         };

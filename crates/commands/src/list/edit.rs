@@ -1,8 +1,9 @@
 //! LINSERT, LREM: <https://redis.io/commands/linsert>.
 
 use holdfast_storage::effects::{Class, Event};
-use holdfast_storage::types::list::{List, Side};
+use holdfast_storage::types::list::{List, ListEnd, ListSearch, Side};
 
+use super::ends::warm_matches;
 use crate::args::{self, Args};
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
@@ -64,6 +65,13 @@ fn linsert(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     } else {
         return Err(CmdError::Syntax);
     };
+    let search = ListSearch {
+        element: args.get(3),
+        end: ListEnd::Front,
+        max_matches: 1,
+        max_len: usize::MAX,
+    };
+    warm_matches(&mut ctx.data, args.get(1), &search)?;
     let limits = &ctx.limits.list;
     let Some(mut list) = ctx.data.edit::<List>(args.get(1))? else {
         return ctx.done_int(0);
@@ -79,6 +87,17 @@ fn linsert(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn lrem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let count = args::negatable_int(args.get(2), ctx.is_replaying())?;
+    let search = ListSearch {
+        element: args.get(3),
+        end: if count < 0 { ListEnd::Back } else { ListEnd::Front },
+        max_matches: if count == 0 {
+            usize::MAX
+        } else {
+            count.unsigned_abs() as usize
+        },
+        max_len: usize::MAX,
+    };
+    warm_matches(&mut ctx.data, args.get(1), &search)?;
     let limits = &ctx.limits.list;
     let Some(mut list) = ctx.data.edit::<List>(args.get(1))? else {
         return ctx.done_int(0);

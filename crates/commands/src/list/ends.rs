@@ -3,9 +3,10 @@
 //! Must not know: which command calls it.
 
 use holdfast_resp::Reply;
+use holdfast_storage::data::{Data, WarmError};
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::encoding::listpack::Item;
-use holdfast_storage::types::list::ListEnd;
+use holdfast_storage::types::list::{List, ListEnd, ListSearch};
 
 use crate::args::ArgCursor;
 use crate::error::CmdError;
@@ -59,4 +60,24 @@ pub(super) fn write(reply: &mut Reply, item: Item<'_>) {
         Item::Int(i) => reply.bulk_int(i),
         Item::Bytes(bytes) => reply.bulk(bytes),
     }
+}
+
+/// Makes the nodes hot that are needed to pop `count` elements from `end`, or to push there.
+#[inline(always)]
+pub(super) fn warm_end(
+    data: &mut Data<'_, '_>,
+    key: &[u8],
+    end: ListEnd,
+    count: usize,
+) -> Result<(), WarmError> {
+    data.warm_nodes::<List>(key, |list, needed| list.need_end(end, count, needed))
+}
+
+/// Makes the nodes hot in which `search` finds a match.
+pub(super) fn warm_matches(
+    data: &mut Data<'_, '_>,
+    key: &[u8],
+    search: &ListSearch<'_>,
+) -> Result<(), WarmError> {
+    data.warm_nodes::<List>(key, |list, needed| list.need_matches(search, needed))
 }

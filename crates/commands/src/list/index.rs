@@ -82,6 +82,11 @@ fn llen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn lindex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
+    ctx.data.warm_nodes::<List>(args.get(1), |list, needed| {
+        if let Ok(index) = args.int(2) {
+            list.need_index(index, needed);
+        }
+    })?;
     let Some(list) = ctx.data.read::<List>(args.get(1))? else {
         return ctx.done_null();
     };
@@ -95,16 +100,23 @@ fn lindex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn lset(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let is_replaying = ctx.is_replaying();
     let limits = &ctx.limits.list;
+    // Redis 8 and Valkey 9 use only the low 32 bits of the index, but write the full number to the AOF and to
+    // replicas. To get the same result in a replay, truncate an out-of-range index too.
+    let index_in = |list: &List| {
+        args.int(2).map(
+            |index| match is_replaying && index.unsigned_abs() > list.len() as u64 {
+                true => i64::from(index as i32),
+                false => index,
+            },
+        )
+    };
+    ctx.data.warm_nodes::<List>(args.get(1), |list, needed| {
+        if let Ok(index) = index_in(list) {
+            list.need_index(index, needed);
+        }
+    })?;
     let mut list = ctx.data.edit::<List>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    let result = args.int(2).and_then(|index| {
-        // Redis 8 and Valkey 9 use only the low 32 bits of the index, but write the full number to the AOF and to
-        // replicas. To get the same result in a replay, truncate an out-of-range index too.
-        let is_truncated = is_replaying && index.unsigned_abs() > list.len() as u64;
-        let index = if is_truncated {
-            i64::from(index as i32)
-        } else {
-            index
-        };
+    let result = index_in(&list).and_then(|index| {
         list.set(index, args.get(3), limits)
             .then_some(())
             .ok_or(CmdError::IndexOutOfRange)

@@ -1,8 +1,8 @@
 //! LPOS: <https://redis.io/commands/lpos>.
 
-use holdfast_storage::encoding::listpack::Needle;
-use holdfast_storage::types::list::{List, ListEnd};
+use holdfast_storage::types::list::{List, ListEnd, ListSearch};
 
+use super::ends::warm_matches;
 use crate::args::{self, ArgCursor, Args};
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
@@ -80,11 +80,11 @@ impl LposOptions {
     /// Returns the indices of the matches, in search order.
     fn matches(&self, list: &List, element: &[u8]) -> impl Iterator<Item = usize> {
         let (len, end) = (list.len(), self.end);
-        let mut rest = list.iter_end(end).take(self.max_len);
-        let needle = Needle::new(element);
+        let mut rest = list.iter_end(end);
+        rest.limit(self.max_len);
         let mut at = 0;
         let found = std::iter::from_fn(move || {
-            at += rest.position(|item| needle.matches(&item))? + 1;
+            at += rest.position_of(element)? + 1;
             Some(match end {
                 ListEnd::Front => at - 1,
                 ListEnd::Back => len - at,
@@ -104,8 +104,15 @@ fn parse_limit(text: &[u8], error: &'static str) -> Result<usize, CmdError> {
 
 fn lpos(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let search = LposOptions::parse(args.cursor(3))?;
-    let list = ctx.data.read::<List>(args.get(1))?;
     let element = args.get(2);
+    let needed = ListSearch {
+        element,
+        end: search.end,
+        max_matches: search.count.unwrap_or(1).saturating_add(search.skip as usize),
+        max_len: search.max_len,
+    };
+    warm_matches(&mut ctx.data, args.get(1), &needed)?;
+    let list = ctx.data.read::<List>(args.get(1))?;
     match (list, search.count) {
         (None, None) => ctx.reply.null(),
         (None, Some(_)) => ctx.reply.array(0),

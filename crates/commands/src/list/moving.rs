@@ -2,7 +2,7 @@
 
 use holdfast_storage::types::list::{List, ListEnd};
 
-use super::ends::{end_word, popped, pushed, take_end};
+use super::ends::{end_word, popped, pushed, take_end, warm_end};
 use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
@@ -192,6 +192,8 @@ fn wait_for_source(ctx: &mut Ctx<'_, '_>, timeout_ms: Option<u64>) -> CmdResult 
 fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEnd) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
+    warm_end(&mut ctx.data, source, from, 1)?;
+    warm_end(&mut ctx.data, destination, to, 0)?;
     let Some(mut list) = ctx.data.edit::<List>(source)? else {
         return Ok(false);
     };

@@ -2,7 +2,7 @@
 
 use holdfast_storage::types::list::{List, ListEnd};
 
-use super::ends::{popped, pushed, take_end};
+use super::ends::{popped, pushed, take_end, warm_end};
 use super::mpop::at_least_one;
 use crate::args::{ArgCursor, Args};
 use crate::cost::{self, Cost};
@@ -170,6 +170,8 @@ fn blmovem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
+    warm_end(&mut ctx.data, source, what.from, what.count)?;
+    warm_end(&mut ctx.data, destination, what.to, 0)?;
     let Some(mut list) = ctx.data.edit::<List>(source)? else {
         return Ok(false);
     };

@@ -2,7 +2,7 @@
 
 use holdfast_storage::types::list::{List, ListEnd};
 
-use super::ends::{pop_word, popped, take_end, write};
+use super::ends::{pop_word, popped, take_end, warm_end, write};
 use crate::args::{self, ArgCursor, Args};
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
@@ -131,6 +131,7 @@ fn pop_first(ctx: &mut Ctx<'_, '_>, args: Args<'_>, request: &LmpopRequest) -> R
     let limits = &ctx.limits.list;
     for i in request.keys.clone() {
         let key = args.get(i);
+        warm_end(&mut ctx.data, key, request.end, request.count)?;
         let Some(mut list) = ctx.data.edit::<List>(key)? else {
             continue;
         };

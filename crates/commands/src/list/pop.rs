@@ -2,7 +2,7 @@
 
 use holdfast_storage::types::list::{List, ListEnd};
 
-use super::ends::{popped, write};
+use super::ends::{popped, warm_end, write};
 use crate::args::{self, Args};
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
@@ -71,6 +71,7 @@ fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd, command: &'static st
 
 fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: ListEnd) -> CmdResult {
     let limits = &ctx.limits.list;
+    warm_end(&mut ctx.data, key, end, 1)?;
     match ctx.data.edit::<List>(key)? {
         None => ctx.reply.null(),
         Some(mut list) => {
@@ -83,6 +84,7 @@ fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: ListEnd) -> CmdResult {
 
 fn pop_several(ctx: &mut Ctx<'_, '_>, key: &[u8], end: ListEnd, count: usize) -> CmdResult {
     let limits = &ctx.limits.list;
+    warm_end(&mut ctx.data, key, end, count)?;
     match ctx.data.edit::<List>(key)? {
         None => ctx.reply.null_array(),
         Some(list) if count == 0 => {

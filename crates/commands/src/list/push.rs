@@ -2,7 +2,7 @@
 
 use holdfast_storage::types::list::{List, ListEnd};
 
-use super::ends::pushed;
+use super::ends::{pushed, warm_end};
 use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
@@ -103,6 +103,7 @@ fn rpushx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn push(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
     let limits = &ctx.limits.list;
+    warm_end(&mut ctx.data, args.get(1), end, 0)?;
     let mut list = ctx.data.edit_or_create::<List>(args.get(1))?;
     let elements = args.from(2);
     let count = elements.len() as u64;

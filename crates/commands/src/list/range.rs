@@ -63,6 +63,9 @@ fn trimmed_elements(args: Args<'_>, all: usize) -> usize {
 
 fn lrange(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (start, stop) = (args.int(2)?, args.int(3)?);
+    ctx.data.warm_nodes::<List>(args.get(1), |list, needed| {
+        list.need(list.resolve_range(start, stop), needed)
+    })?;
     match ctx.data.read::<List>(args.get(1))? {
         None => ctx.reply.array(0),
         Some(list) => {
@@ -80,6 +83,12 @@ fn ltrim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (start, stop) = (args.int(2)?, args.int(3)?);
     let limits = &ctx.limits.list;
     let event = Event(Class::List, "ltrim");
+    ctx.data.warm_nodes::<List>(key, |list, needed| {
+        let kept = list.resolve_range(start, stop);
+        for index in kept.clone().next().into_iter().chain(kept.last()) {
+            list.need_index(index as i64, needed);
+        }
+    })?;
     let Some(mut list) = ctx.data.edit::<List>(key)? else {
         return ctx.done_ok();
     };

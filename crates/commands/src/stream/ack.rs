@@ -131,6 +131,8 @@ fn xackdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return all_missing(ctx, arguments.len());
     }
     let ids = del::ids(arguments.into_iter())?;
+    ctx.data
+        .warm_nodes::<Stream>(args.get(1), |stream, needed| stream.need_removal(&ids, needed))?;
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     let mut removals = Removals::default();
     ctx.reply.array(ids.len());
@@ -229,6 +231,14 @@ fn xnack(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(events::no_key_or_group(key, name));
     }
     let parsed = XnackArgs::parse(args.cursor(3))?;
+    if parsed.force {
+        ctx.data.warm_nodes::<Stream>(key, |stream, needed| {
+            parsed
+                .ids
+                .iter()
+                .for_each(|id| _ = stream.need_entry(*id, needed))
+        })?;
+    }
     let mut stream = ctx.data.edit::<Stream>(key)?.ok_or(CmdError::NoSuchKey)?;
     let mut released = 0;
     for id in parsed.ids {

@@ -189,6 +189,12 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let message = parsed.message.map(|message| message.identify(fields.clone()));
     let now_ms = ctx.data.now_ms;
+    ctx.data.warm_nodes::<Stream>(key, |stream, needed| {
+        stream.need_last(needed);
+        parsed
+            .trim
+            .need(stream, &ctx.limits.stream, is_replaying, 1, needed);
+    })?;
     let stream = if parsed.create {
         Some(ctx.data.edit_or_create::<Stream>(key)?)
     } else {

@@ -82,6 +82,11 @@ pub(super) fn require_group(ctx: &mut Ctx<'_, '_>, place: StreamGroupName<'_>) -
     }
 }
 
+/// Returns `true` if an entry has no owner, or has been idle for long enough.
+fn may_claim(pending: &PendingEntry, min_idle_ms: i64, now_ms: i64) -> bool {
+    min_idle_ms <= 0 || pending.owner.is_none() || now_ms.saturating_sub(pending.delivered_ms) >= min_idle_ms
+}
+
 fn option(text: &[u8], error: &'static str) -> Result<i64, CmdError> {
     args::int(text).map_err(|_| CmdError::msg(error))
 }
@@ -128,9 +133,7 @@ impl<'a> EntryClaim<'a> {
 
     /// Returns `true` if a pending entry has been idle long enough to be claimed.
     fn may_claim(&self, pending: &PendingEntry) -> bool {
-        self.min_idle_ms <= 0
-            || pending.owner.is_none()
-            || self.now_ms.saturating_sub(pending.delivered_ms) >= self.min_idle_ms
+        may_claim(pending, self.min_idle_ms, self.now_ms)
     }
 
     /// Claims an entry that exists in the stream.
@@ -287,6 +290,9 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let now_ms = ctx.data.now_ms;
     let options = XclaimOptions::parse(args.cursor(5 + ids.len()), now_ms)?;
     let is_replaying = ctx.is_replaying();
+    ctx.data.warm_nodes::<Stream>(place.key, |stream, needed| {
+        ids.iter().for_each(|id| _ = stream.need_entry(*id, needed))
+    })?;
     let Some(mut stream) = ctx.data.edit::<Stream>(place.key)? else {
         return Err(events::no_key_or_group(place.key, place.group));
     };
@@ -357,6 +363,19 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     found?;
     let now_ms = ctx.data.now_ms;
+    ctx.data.warm_nodes::<Stream>(place.key, |stream, needed| {
+        let pending = stream
+            .group(place.group)
+            .into_iter()
+            .flat_map(|group| group.pending_range(start..));
+        let tried = pending
+            .take(count.saturating_mul(ATTEMPTS_PER_ENTRY) as usize)
+            .inspect(|(id, _)| _ = stream.need_entry(*id, needed));
+        tried
+            .filter(|(_, pending)| may_claim(pending, min_idle_ms, now_ms))
+            .take(count as usize)
+            .for_each(drop);
+    })?;
     let Some(mut stream) = ctx.data.edit::<Stream>(place.key)? else {
         return Err(events::no_key_or_group(place.key, place.group));
     };

@@ -146,6 +146,9 @@ pub(super) fn all_missing(ctx: &mut Ctx<'_, '_>, count: usize) -> CmdResult {
 }
 
 fn xdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
+    ctx.data.warm_nodes::<Stream>(args.get(1), |stream, needed| {
+        stream.need_removal(&ids(args.from(2)).unwrap_or_default(), needed)
+    })?;
     let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
         return ctx.done_int(0);
     };
@@ -172,6 +175,8 @@ fn xdelex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return all_missing(ctx, arguments.len());
     }
     let ids = ids(arguments.into_iter())?;
+    ctx.data
+        .warm_nodes::<Stream>(args.get(1), |stream, needed| stream.need_removal(&ids, needed))?;
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     let mut removals = Removals::default();
     ctx.reply.array(ids.len());

@@ -191,6 +191,8 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(CmdError::msg("ERR idempotent ID must be non-empty"));
     }
     let (now_ms, is_replaying) = (ctx.data.now_ms, ctx.is_replaying());
+    ctx.data
+        .warm_nodes::<Stream>(args.get(1), |stream, needed| _ = stream.need_entry(id, needed))?;
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     // Skip the next two checks when replaying a log, because they could reject a valid command. The first check fails
     // if the entry has since been trimmed. The second fails if the primary reused an idempotent ID that had expired.

@@ -1,7 +1,7 @@
 //! XINFO and its subcommands: <https://redis.io/commands/xinfo-stream>.
 
 use holdfast_resp::Reply;
-use holdfast_storage::types::stream::{Consumer, ConsumerGroup, Dedup, Stream};
+use holdfast_storage::types::stream::{Consumer, ConsumerGroup, Dedup, Stream, StreamId};
 
 use super::group::{options_error, unknown_subcommand};
 use super::{events, id, reply};
@@ -178,15 +178,25 @@ const DEFAULT_FULL_COUNT: usize = 10;
 
 fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let now_ms = ctx.data.now_ms;
-    let stream = ctx.data.read::<Stream>(args.get(2))?.ok_or(CmdError::NoSuchKey)?;
-    let full = match args.len() {
-        3 => None,
-        4 if args.is(3, "FULL") => Some(DEFAULT_FULL_COUNT),
+    let parse = || match args.len() {
+        3 => Ok(None),
+        4 if args.is(3, "FULL") => Ok(Some(DEFAULT_FULL_COUNT)),
         6 if args.is(3, "FULL") && args.is(4, "COUNT") => {
-            Some(usize::try_from(args.int(5)?).unwrap_or(DEFAULT_FULL_COUNT))
+            Ok(Some(usize::try_from(args.int(5)?).unwrap_or(DEFAULT_FULL_COUNT)))
         }
-        _ => return Err(options_error(args, "XINFO")),
+        _ => Err(options_error(args, "XINFO")),
     };
+    ctx.data.warm_nodes::<Stream>(args.get(2), |stream, needed| {
+        let count = match parse() {
+            Ok(Some(0)) => usize::MAX,
+            Ok(Some(count)) => count,
+            Ok(None) | Err(_) => 1,
+        };
+        stream.need_range(StreamId::ZERO, StreamId::MAX, count, needed);
+        stream.need_last(needed);
+    })?;
+    let stream = ctx.data.read::<Stream>(args.get(2))?.ok_or(CmdError::NoSuchKey)?;
+    let full = parse()?;
     let reply = &mut *ctx.reply;
     reply.map(if full.is_some() { 15 } else { 16 });
     name_int(reply, "length", int(stream.len()));

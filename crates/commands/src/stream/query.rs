@@ -105,6 +105,11 @@ fn range(ctx: &mut Ctx<'_, '_>, args: Args<'_>, backwards: bool) -> CmdResult {
         }
         count = Some(usize::try_from(rest.int()?).unwrap_or(0));
     }
+    ctx.data
+        .warm_nodes::<Stream>(args.get(1), |stream, needed| match backwards {
+            true => stream.need_range_rev(from, to, count.unwrap_or(usize::MAX), needed),
+            false => stream.need_range(from, to, count.unwrap_or(usize::MAX), needed),
+        })?;
     let Some(stream) = ctx.data.read::<Stream>(args.get(1))? else {
         ctx.reply.array(0);
         return Ok(Outcome::Done);

@@ -107,6 +107,14 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             argument => XreadStart::After(id::strict(argument, 0)?),
         });
     }
+    for (key, from) in parsed.keys.clone().zip(&places) {
+        ctx.data.warm_nodes::<Stream>(args.get(key), |stream, needed| {
+            stream.need_last(needed);
+            if let XreadStart::After(id) = *from {
+                stream.need_range(id, StreamId::MAX, parsed.most_entries().saturating_add(1), needed);
+            }
+        })?;
+    }
     let deferred = ctx.reply.mark();
     let header = ctx.reply.defer();
     let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);

@@ -38,6 +38,23 @@ pub(super) struct ReadArgs<'a> {
 }
 
 impl<'a> ReadArgs<'a> {
+    /// Returns the most entries of one stream that the command looks at.
+    pub(super) fn most_entries(&self) -> usize {
+        /// No entry takes fewer bytes in a reply.
+        const MIN_ENTRY_BYTES: usize = 16;
+        let limits = [
+            Some(self.count).filter(|count| *count > 0),
+            self.max_count,
+            self.max_size.map(|bytes| bytes / MIN_ENTRY_BYTES + 1),
+        ];
+        limits
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(usize::MAX)
+            .saturating_add(1)
+    }
+
     pub(super) fn parse(args: Args<'a>, which: Which, now_ms: i64) -> Result<Self, CmdError> {
         let mut parsed = Self {
             group: None,

@@ -1,8 +1,9 @@
 //! XREADGROUP: <https://redis.io/commands/xreadgroup>.
 
 use holdfast_resp::Reply;
+use holdfast_storage::cold::NeededNodes;
 use holdfast_storage::data::Edit;
-use holdfast_storage::types::stream::{ConsumerId, Stream, StreamId};
+use holdfast_storage::types::stream::{ConsumerId, PendingEntry, Stream, StreamId};
 use smallvec::SmallVec;
 
 use super::logged::{LoggedDelivery, StreamGroupName};
@@ -69,12 +70,72 @@ enum GroupReadStart {
     Pending(StreamId),
 }
 
+impl GroupReadStart {
+    /// Names the nodes for `repeats` reads from here.
+    fn need(
+        self,
+        stream: &Stream,
+        parsed: &ReadArgs<'_>,
+        repeats: usize,
+        now_ms: i64,
+        needed: &mut NeededNodes<'_>,
+    ) {
+        let Some((group, consumer)) = parsed
+            .group
+            .and_then(|(group, consumer)| Some((stream.group(group)?, consumer)))
+        else {
+            return;
+        };
+        let most = parsed.most_entries().saturating_mul(repeats);
+        if let Self::Pending(after) = self {
+            let own = group
+                .find_consumer(consumer)
+                .map(|own| group.consumer(own).pending().range(after..));
+            return own
+                .into_iter()
+                .flatten()
+                .take(most)
+                .for_each(|id| _ = stream.need_entry(id, needed));
+        }
+        stream.need_last(needed);
+        stream.need_range(group.last_id, StreamId::MAX, most.saturating_add(1), needed);
+        if let Some(claim_ms) = parsed.claim_ms {
+            let most = if parsed.count == 0 {
+                usize::MAX
+            } else {
+                parsed.count.saturating_mul(repeats)
+            };
+            let idle = group.in_claim_order(|pending| is_claimable(pending, claim_ms, now_ms));
+            idle.into_iter()
+                .filter(|id| stream.need_entry(*id, needed))
+                .take(most)
+                .for_each(drop);
+        }
+    }
+}
+
+/// Returns `true` if the option CLAIM takes an entry.
+fn is_claimable(pending: &PendingEntry, claim_ms: i64, now_ms: i64) -> bool {
+    pending.owner.is_none() || now_ms.saturating_sub(pending.delivered_ms).max(0) >= claim_ms
+}
+
 fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let parsed = ReadArgs::parse(args, Which::ReadGroup, ctx.data.now_ms)?;
     let Some((group, consumer)) = parsed.group else {
         return Err(CmdError::Syntax);
     };
     let places = places(ctx, args, &parsed, group)?;
+    // If a key is given twice, the second read starts where the first has ended.
+    let repeats = std::cell::LazyCell::new(|| {
+        let distinct: std::collections::HashSet<_> = parsed.keys.clone().map(|key| args.get(key)).collect();
+        1 + parsed.keys.len() - distinct.len()
+    });
+    for (key, from) in parsed.keys.clone().zip(&places) {
+        let now_ms = ctx.data.now_ms;
+        ctx.data.warm_nodes::<Stream>(args.get(key), |stream, needed| {
+            from.need(stream, &parsed, *repeats, now_ms, needed)
+        })?;
+    }
     let mark = ctx.reply.mark();
     let header = ctx.reply.defer();
     let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
@@ -383,7 +444,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         let mut longest_ms = None;
         let idle = group.in_claim_order(|pending| {
             let idle_ms = self.now_ms.saturating_sub(pending.delivered_ms).max(0);
-            let is_claimable = pending.owner.is_none() || idle_ms >= claim_ms;
+            let is_claimable = is_claimable(pending, claim_ms, self.now_ms);
             if !is_claimable {
                 longest_ms = longest_ms.max(Some(idle_ms));
             }

@@ -63,6 +63,7 @@ fn xsetid(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     }
     let is_replaying = ctx.is_replaying();
+    ctx.data.warm_nodes(args.get(1), Stream::need_last)?;
     let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
         return Err(CmdError::NoSuchKey);
     };

@@ -79,6 +79,9 @@ fn xtrim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     }
     options.check(true, is_replaying)?;
+    ctx.data.warm_nodes::<Stream>(args.get(1), |stream, needed| {
+        options.need(stream, &ctx.limits.stream, is_replaying, 0, needed)
+    })?;
     let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
         return ctx.done_int(0);
     };

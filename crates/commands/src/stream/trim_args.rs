@@ -1,5 +1,6 @@
 //! The trimming options of XADD and XTRIM.
 
+use holdfast_storage::cold::NeededNodes;
 use holdfast_storage::types::stream::{Bound, References, Stream, StreamId, StreamLimits, Trim};
 
 use super::id;
@@ -169,6 +170,20 @@ impl TrimArgs {
             }
         });
         (removed, exact.map(|bound| ExactBound::new(bound, removed > 0)))
+    }
+
+    /// Names the nodes for [`Self::apply`] after the addition of `added` entries.
+    pub(super) fn need(
+        &self,
+        stream: &Stream,
+        limits: &StreamLimits,
+        is_replaying: bool,
+        added: u64,
+        needed: &mut NeededNodes<'_>,
+    ) {
+        if let Some(trim) = self.trim(limits, is_replaying) {
+            stream.need_trim(&trim, added, needed);
+        }
     }
 
     /// Converts the parsed options to a `Trim`. Returns `None` if neither MAXLEN nor MINID was given.

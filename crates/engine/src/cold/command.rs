@@ -187,16 +187,21 @@ pub(crate) fn settle(
     frame: &Frame<'_>,
     locked: &mut Locked<'_>,
 ) {
-    if w.command.effects.warming.warmed.is_empty() && !w.settings.cools_after_every_command {
+    let warming = &mut w.command.effects.warming;
+    if warming.warmed.is_empty() && warming.warmed_nodes.is_empty() && !w.settings.cools_after_every_command {
         return;
     }
-    let warmed = std::mem::take(&mut w.command.effects.warming.warmed);
+    let warmed = std::mem::take(&mut warming.warmed);
+    let warmed_nodes = std::mem::take(&mut warming.warmed_nodes);
     let (engine, tier) = (&w.engine, &w.engine.cold.tier);
     if w.settings.cools_after_every_command {
         for key in keys_of(entry, frame)
             .into_iter()
             .chain(warmed.iter().map(|(key, _)| &**key))
         {
+            if tier.has_disk() {
+                locked.cool_nodes(db, key, &mut |node| tier.cool_regardless(b"", node));
+            }
             locked.cool(db, key, |value| tier.cool_regardless(key, value));
         }
         return;
@@ -210,6 +215,9 @@ pub(crate) fn settle(
     let idle_limit_ms = engine.config.value_compression_idle().as_millis() as u64;
     if is_short && tier.has_disk() {
         engine.cold.wake_cooler();
+    }
+    for (key, positions) in warmed_nodes.iter().filter(|_| used_bytes > limit_bytes) {
+        locked.release_nodes(db, key, positions);
     }
     for (key, access) in warmed {
         // A cache is always short of memory. It keeps a value hot from the second access on.

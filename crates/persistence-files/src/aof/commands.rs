@@ -9,8 +9,10 @@ use std::path::Path;
 use holdfast_rdb::Dialect;
 use holdfast_rdb::payload::dump;
 use holdfast_resp::{encode_command, format_double};
+use holdfast_storage::cold::Part;
 use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress, Walker};
+use holdfast_storage::types::stream::Stream;
 use holdfast_storage::value::{Kind, ValueRef};
 
 use crate::fs::{Fs, replace};
@@ -162,6 +164,42 @@ impl Commands {
         self.open = Some(open);
     }
 
+    /// Writes a part of a long stream. RESTORE brings the groups, because one payload could not hold the entries too.
+    fn stream_part(&mut self, meta: &KeyMeta<'_>, whole: &Stream, nodes: &Stream, part: &Part) {
+        if part.is_first {
+            self.key(meta);
+            let payload = dump(ValueRef::Stream(&whole.without_entries()), false, Dialect::Redis);
+            self.put(&[b"RESTORE", meta.key, b"0", &payload]);
+        }
+        for entry in nodes.iter() {
+            let id = entry.id.to_string();
+            let fields = entry
+                .fields
+                .flat_map(|(field, value)| [field.to_cow(), value.to_cow()]);
+            let fields: Vec<_> = fields.collect();
+            let mut argv: Vec<&[u8]> = vec![b"XADD", meta.key, id.as_bytes()];
+            argv.extend(fields.iter().map(|word| &**word));
+            self.put(&argv);
+        }
+        if part.is_last {
+            let (last, added) = (
+                whole.last_id().to_string(),
+                whole.entries_added().max(whole.len()).to_string(),
+            );
+            let deleted = whole.max_deleted_id().min(whole.last_id()).to_string();
+            self.put(&[
+                b"XSETID",
+                meta.key,
+                last.as_bytes(),
+                b"ENTRIESADDED",
+                added.as_bytes(),
+                b"MAXDELETEDID",
+                deleted.as_bytes(),
+            ]);
+            self.expire(meta.key, meta.expire_at_ms);
+        }
+    }
+
     fn close(&mut self) {
         self.send();
         if let Some(open) = self.open.take() {
@@ -226,6 +264,18 @@ impl SnapshotSink for Commands {
                 self.put(&[b"RESTORE", meta.key, b"0", &payload]);
                 self.expire(meta.key, meta.expire_at_ms);
             }
+        }
+    }
+
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &Part) {
+        if let (ValueRef::Stream(whole), ValueRef::Stream(nodes)) = (whole, part.nodes.as_ref()) {
+            self.stream_part(meta, whole, nodes, part);
+        } else if let ValueRef::List(nodes) = part.nodes.as_ref() {
+            if part.is_first {
+                self.open(meta, b"RPUSH");
+            }
+            nodes.iter().for_each(|item| self.add([Some(text(item)), None]));
+            if part.is_last { self.close() } else { self.send() }
         }
     }
 

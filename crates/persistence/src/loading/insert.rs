@@ -122,7 +122,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
             let error = LoadError::Database(key.db, databases);
             return Err(LoadFailure { offset, error });
         }
-        let Some(value) = value else {
+        let Some(mut value) = value else {
             tracing::info!(key = %user_data::redact(key.name.escape_ascii()), "skipping an empty key");
             self.counts.empty += 1;
             return Ok(());
@@ -146,13 +146,13 @@ impl<'o, 'k> Inserter<'o, 'k> {
         } else {
             key.idle_s.map(|idle| access::lru_clock_idle(access_ms, idle))
         };
-        let cold = self.cooler.as_mut().and_then(|cooler| match &value {
+        let cold = self.cooler.as_mut().and_then(|cooler| match &mut value {
             NewValue::Text(bytes) => {
                 let raw = bytes.len() > MAX_EMBSTR_BYTES;
                 cooler.cool(key.name, ValueRef::Str { bytes, raw })
             }
             NewValue::Value(Value::Cold(_)) => None,
-            NewValue::Value(value) => cooler.cool(key.name, value.as_ref()),
+            NewValue::Value(value) => cooler.cool_value(key.name, value),
         });
         let value = cold.map_or(value, |cold| NewValue::Value(Value::Cold(cold)));
         let hash = self.target.hash(key.name);

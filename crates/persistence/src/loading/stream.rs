@@ -96,7 +96,11 @@ impl LoadOptions {
         let references = self.base_of.clone().map_or(References::Refuse, |engine| {
             References::Follow(Box::new(move |list| engine.cold.tier.adopt(list)))
         });
-        Ok(FileReader::new(reader, &self.limits, self.check)?.with_references(references))
+        let mut file = FileReader::new(reader, &self.limits, self.check)?.with_references(references);
+        if let Some(mut cooler) = self.cooler.clone().filter(LoadCooler::has_disk) {
+            file.cool_nodes_with(move |node| cooler.cool(b"", node));
+        }
+        Ok(file)
     }
 }
 

@@ -187,7 +187,7 @@ impl<R: Read> FileReader<R> {
                     first: &first,
                     then: &mut self.input,
                 };
-                let record = head.record(&mut whole, &self.limits);
+                let record = head.record(&mut whole, &self.limits, self.cooler.as_mut());
                 match record {
                     Ok(record) => Ok(Raw::Item(RdbItem::Record(record))),
                     Err(failure) => Err(failure.at(self.input.offset())),

@@ -2,8 +2,9 @@
 
 use std::io::Read;
 
+use holdfast_storage::cold::{ColdValue, LONG_VALUE_BYTES};
 use holdfast_storage::user_data;
-use holdfast_storage::value::Value;
+use holdfast_storage::value::{Value, ValueRef};
 
 use super::op;
 use super::references::{ReferenceReader, References};
@@ -14,7 +15,7 @@ use crate::module::{self, ModuleReader};
 use crate::payload::{REDIS_VERSIONS, VALKEY_VERSION};
 use crate::read;
 use crate::types::Type;
-use crate::value::{EncodingLimits, read_value};
+use crate::value::{EncodingLimits, read_cooling};
 
 /// An error in reading an RDB file, with its cause and location.
 #[derive(Debug, thiserror::Error)]
@@ -120,6 +121,15 @@ pub struct FileReader<R> {
     /// True if the file has a checksum and it has been verified.
     verified: bool,
     references: ReferenceReader,
+    pub(super) cooler: Option<NodeCooler>,
+}
+
+pub(super) struct NodeCooler(Box<dyn FnMut(ValueRef<'_>) -> Option<ColdValue> + Send>);
+
+impl std::fmt::Debug for NodeCooler {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("NodeCooler")
+    }
 }
 
 impl<R: Read> FileReader<R> {
@@ -162,6 +172,7 @@ impl<R: Read> FileReader<R> {
             over: false,
             verified: false,
             references: ReferenceReader::default(),
+            cooler: None,
         })
     }
 
@@ -172,7 +183,12 @@ impl<R: Read> FileReader<R> {
         self
     }
 
-    /// Returns the number of such references so far.
+    /// Offers the nodes of long lists and streams to `cool` as they are read, so that a value may exceed memory.
+    pub fn cool_nodes_with(&mut self, cool: impl FnMut(ValueRef<'_>) -> Option<ColdValue> + Send + 'static) {
+        self.cooler = Some(NodeCooler(Box::new(cool)));
+    }
+
+    /// Returns the number of references so far.
     pub fn references(&self) -> u64 {
         self.references.count
     }
@@ -338,7 +354,11 @@ impl<R: Read> FileReader<R> {
         match self.head()? {
             ItemHead::End => Ok(None),
             ItemHead::Item(item) => Ok(Some(item)),
-            ItemHead::Key(head) => Ok(Some(RdbItem::Record(head.record(&mut self.input, &self.limits)?))),
+            ItemHead::Key(head) => Ok(Some(RdbItem::Record(head.record(
+                &mut self.input,
+                &self.limits,
+                self.cooler.as_mut(),
+            )?))),
         }
     }
 
@@ -407,9 +427,16 @@ impl KeyHead {
         &self,
         input: &mut impl RdbInput,
         limits: &EncodingLimits,
+        cooler: Option<&mut NodeCooler>,
     ) -> Result<RdbRecord, ItemFailure> {
-        let key = read::string(input)?;
-        let value = match read_value(input, self.ty, limits) {
+        let (key, mut bytes) = (read::string(input)?, 0);
+        let mut cool = cooler.map(|NodeCooler(cool)| {
+            move |node: ValueRef<'_>| {
+                bytes += node.estimated_bytes();
+                (bytes > LONG_VALUE_BYTES).then(|| cool(node))?
+            }
+        });
+        let value = match read_cooling(input, self.ty, limits, cool.as_mut().map(|cool| cool as _)) {
             Ok(value) => Some(value),
             Err(RdbError::Empty) => None,
             Err(error) => return Err(ItemFailure::Damaged(Some(key), error)),

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_storage::access;
-use holdfast_storage::cold::{ColdGroup, ColdRef};
+use holdfast_storage::cold::{ColdGroup, ColdRef, Part};
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
 
@@ -15,10 +15,10 @@ use crate::crc64::Crc64;
 use crate::envelope::{Codec, Content, Encoder};
 use crate::format::RdbFormat;
 use crate::hash::NEVER;
-use crate::list;
 use crate::types::{Dialect, Type};
 use crate::value::{type_of, write_value};
 use crate::write::RdbWriter;
+use crate::{list, stream};
 
 /// An RDB stores an idle time or an access frequency for a key. These settings are needed to compute that number from
 /// the key's LRU/LFU clock.
@@ -295,6 +295,33 @@ impl SnapshotSink for FileWriter {
         let format = self.format;
         self.key(meta, type_of(value, format));
         self.put(|w| write_value(w, value, format));
+    }
+
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &Part) {
+        let ty = type_of(whole, self.format);
+        if part.is_first {
+            self.encode_staged();
+            self.keys += 1;
+            self.key(meta, ty);
+        }
+        self.put(|w| {
+            if let (ValueRef::List(whole), ValueRef::List(nodes)) = (whole, part.nodes.as_ref()) {
+                if part.is_first {
+                    w.len(whole.node_count() as u64)?;
+                }
+                list::write_nodes(w, nodes)?;
+            }
+            if let (ValueRef::Stream(whole), ValueRef::Stream(nodes)) = (whole, part.nodes.as_ref()) {
+                if part.is_first {
+                    w.len(whole.node_count() as u64)?;
+                }
+                stream::write_nodes(w, nodes)?;
+                if part.is_last {
+                    stream::write_state(w, whole, ty)?;
+                }
+            }
+            Ok(())
+        });
     }
 
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {

@@ -38,7 +38,7 @@ fn written_as(stream: &Stream, ty: Type) -> Vec<u8> {
 }
 
 fn restored(mut bytes: &[u8], ty: Type) -> Result<Stream, String> {
-    let stream = read(&mut bytes, ty).map_err(|e| e.to_string())?;
+    let stream = read(&mut bytes, ty, None).map_err(|e| e.to_string())?;
     assert!(bytes.is_empty());
     Ok(stream)
 }

@@ -30,9 +30,9 @@ use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY};
 use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
-use holdfast_storage::cold::{ColdError, ColdRef};
+use holdfast_storage::cold::ColdRef;
+use holdfast_storage::data::WarmError;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
-use holdfast_storage::value::ValueRef;
 use rustls::ClientConfig;
 
 use self::target::{Address, DumpedKey, MigrateTarget, TargetError};
@@ -288,8 +288,8 @@ fn pack(
     keys: &[Box<[u8]>],
     locked: &mut Locked<'_>,
     w: &mut Worker,
-) -> Result<Vec<DumpedKey>, ColdError> {
-    let now_ms = w.now_ms;
+) -> Result<Vec<DumpedKey>, WarmError> {
+    let (now_ms, max_bytes) = (w.now_ms, w.settings.limits.command_memory_bytes);
     let on_disk = keys
         .iter()
         .filter_map(|key| locked.value_on_disk(plan.from_db, key));
@@ -298,14 +298,9 @@ fn pack(
     let mut data = w.data(locked, plan.from_db);
     data.access = access;
     let dump = |key: &[u8]| {
-        let loaded;
-        let value = match data.get(key) {
-            Some(ValueRef::Cold(cold)) => {
-                loaded = cold.load()?;
-                Some(loaded.as_ref())
-            }
-            hot => hot,
-        };
+        let stored = data.get(key);
+        let loaded = stored.map_or(Ok(None), |value| value.loaded(key, max_bytes))?;
+        let value = loaded.as_ref().map(|value| value.as_ref()).or(stored);
         let format = value
             .map(|value| RdbFormat::of(value, plan.dialect))
             .unwrap_or_default();
@@ -532,7 +527,7 @@ enum MigrateError {
     #[error(transparent)]
     Target(#[from] TargetError),
     #[error(transparent)]
-    Unreadable(#[from] ColdError),
+    Unreadable(#[from] WarmError),
     #[error("ERR keys keep changing while they are sent; they stay here")]
     KeysKeepChanging,
     #[error("ERR another MIGRATE is sending one of the keys")]

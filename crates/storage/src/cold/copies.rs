@@ -3,12 +3,12 @@
 //!
 //! Must not know: which values should go cold.
 
-use super::{ColdRecord, ColdRef, ColdValue};
+use super::{ColdRecord, ColdRef, ColdValue, CoolNode, NodePosition};
 use crate::encoding::entry::Entry;
 use crate::encoding::packed_table::hash::hash;
 use crate::encoding::table::{KeyTable, Pos};
 use crate::keyspace::{Db, Keyspace, Locked, Shard};
-use crate::value::{Value, ValueRef};
+use crate::value::{Value, ValueMut, ValueRef};
 
 /// Holds an entry for each key that has not changed since a certain moment. Any change to the key removes the entry.
 ///
@@ -101,6 +101,30 @@ impl Locked<'_> {
         {
             keyspace.allow_cold_values();
             db.install(pos, cold.as_ref());
+        }
+    }
+
+    /// Returns the value of a locked key for cooling its nodes, which is no change.
+    pub(super) fn value_to_cool(&mut self, db: u32, key: &[u8]) -> Option<ValueMut<'_>> {
+        let (keyspace, hash) = (self.keyspace(), self.keyspace().hash(key));
+        let table = &mut self.shard(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+        Some(table.get_mut(table.find(hash.hash, key)?).value_mut())
+    }
+
+    /// Makes all nodes of a locked key cold if it has several. Tests use this.
+    pub fn cool_nodes(&mut self, db: u32, key: &[u8], cool: &mut CoolNode<'_>) {
+        let nodes = self.value_to_cool(db, key).and_then(ValueMut::nodes);
+        if nodes.is_some_and(|nodes| nodes.nodes_from(0).nth(1).is_some())
+            && let Some(value) = self.value_to_cool(db, key)
+        {
+            value.cool_nodes(cool);
+        }
+    }
+
+    /// Makes those of a locked key's nodes at `positions` cold that have not changed since they were on disk.
+    pub fn release_nodes(&mut self, db: u32, key: &[u8], positions: &[NodePosition]) {
+        if let Some(nodes) = self.value_to_cool(db, key).and_then(ValueMut::nodes) {
+            positions.iter().for_each(|position| nodes.release(*position));
         }
     }
 

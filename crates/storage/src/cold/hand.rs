@@ -8,6 +8,9 @@
 //!
 //! Must not know: how much memory is used, how a value becomes cold.
 
+mod long;
+
+use self::long::{ChosenNodes, LongValue};
 use super::copies::marker;
 use super::{ColdForm, ColdValue};
 use crate::access::{AccessPolicy, Usage};
@@ -58,6 +61,10 @@ pub struct Hand {
     db: u32,
     bucket: usize,
     positions: Vec<Pos>,
+    /// The long values that the hand has found. It visits their nodes before it goes on.
+    long: Vec<LongValue>,
+    /// True if the turn ends after those values.
+    is_ending: bool,
 }
 
 /// The result of [`Hand::step`].
@@ -66,6 +73,7 @@ pub struct Hand {
 pub struct HandStep<T> {
     shard: u16,
     chosen: Vec<(Box<[u8]>, T)>,
+    nodes: Option<ChosenNodes<T>>,
     /// The replaced entries. They are freed without the lock.
     replaced: Vec<Entry>,
     /// The memory of the visited values that could go cold now or in a later turn, in bytes.
@@ -77,28 +85,52 @@ pub struct HandStep<T> {
 }
 
 impl Hand {
-    /// Visits some keys of one shard. Calls `encode` with each chosen value and its size in memory, which is at most
+    /// Visits some keys of one shard, or some nodes of one value. Calls `encode` with each chosen value and its size in memory, which is at most
     /// `max_bytes`. The caller must hold no lock, and must finish the step before any hand takes the next one.
     pub fn step<T>(
         &mut self,
         keyspace: &Keyspace,
         rule: CoolingRule,
         max_bytes: usize,
-        mut encode: impl FnMut(ValueRef<'_>, usize) -> T,
+        encode: impl FnMut(ValueRef<'_>, usize) -> T,
     ) -> HandStep<T> {
         keyspace.allow_cold_values();
-        let (number, db) = (self.shard, self.db);
         let mut step = HandStep {
-            shard: number,
+            shard: self.shard,
             chosen: Vec::new(),
+            nodes: None,
             replaced: Vec::new(),
             coolable_bytes: 0,
             was_skipped: false,
             ends_turn: false,
         };
+        match self.long.pop() {
+            Some(long) => self
+                .long
+                .extend(long.step(keyspace, rule, max_bytes, encode, &mut step)),
+            None => {
+                self.visit_keys(keyspace, rule, max_bytes, encode, &mut step);
+                if self.is_ending && matches!(rule, CoolingRule::LeastUsed { .. }) {
+                    self.long.extend(LongValue::of_snapshot(keyspace));
+                }
+            }
+        }
+        step.ends_turn = self.long.is_empty() && std::mem::take(&mut self.is_ending);
+        step
+    }
+
+    fn visit_keys<T>(
+        &mut self,
+        keyspace: &Keyspace,
+        rule: CoolingRule,
+        max_bytes: usize,
+        mut encode: impl FnMut(ValueRef<'_>, usize) -> T,
+        step: &mut HandStep<T>,
+    ) {
+        let (number, db) = (self.shard, self.db);
         let Some(mut locked) = keyspace.lock_unless_slow(number) else {
-            (step.was_skipped, step.ends_turn) = (true, self.next_shard(keyspace));
-            return step;
+            (step.was_skipped, self.is_ending) = (true, self.next_shard(keyspace));
+            return;
         };
         let shard = locked.shard(number);
         let (mut visits, mut chosen_bytes, mut large) = (0, 0, None);
@@ -127,6 +159,14 @@ impl Hand {
             visits += count + self.positions.len();
             for &pos in &self.positions {
                 let d = &mut shard.dbs[db as usize];
+                if matches!(rule, CoolingRule::LeastUsed { .. })
+                    && d.table.get(pos).value().is_long(max_bytes)
+                {
+                    let entry = d.table.get_mut(pos);
+                    let is_used = is_spared(entry);
+                    self.long.push(LongValue::of_key(db, entry.key(), is_used));
+                    continue;
+                }
                 let Some(bytes) = step.choose(d, pos, rule, max_bytes) else {
                     continue;
                 };
@@ -142,7 +182,7 @@ impl Hand {
             }
         }
         if shard.dbs.get_mut(self.db as usize).is_none() {
-            step.ends_turn = self.next_shard(keyspace);
+            self.is_ending = self.next_shard(keyspace);
         }
         if let Some((key, bytes)) = large {
             locked.shard(number).keep_copy(db, marker(&key));
@@ -153,7 +193,6 @@ impl Hand {
                 step.chosen.push((key, encoded));
             }
         }
-        step
     }
 
     /// Returns `true` if the hand is back at the first shard.
@@ -166,12 +205,15 @@ impl Hand {
 
 impl<T> HandStep<T> {
     /// Calls `cool` for each chosen key without a lock, and installs the results where the key has not changed. Returns
-    /// the number of values that went cold in this step.
+    /// the number of values and nodes that went cold in this step. The key of a node is empty.
     pub fn finish(
         mut self,
         keyspace: &Keyspace,
         mut cool: impl FnMut(&[u8], T) -> Option<ColdValue>,
     ) -> usize {
+        if let Some(nodes) = self.nodes {
+            return nodes.finish(keyspace, |node| cool(b"", node));
+        }
         let chosen = self.chosen.into_iter();
         let results: Vec<_> = chosen.map(|(key, value)| (cool(&key, value), key)).collect();
         if results.is_empty() {
@@ -219,9 +261,7 @@ impl<T> HandStep<T> {
             } => {
                 let bytes = coolable_bytes(entry, max_bytes)?;
                 self.coolable_bytes += bytes;
-                let usage = entry.usage();
-                if spares_used && usage.age() < SPARED_TURNS[usize::from(usage.hits())] {
-                    entry.set_usage(usage.aged());
+                if is_spared(entry) && spares_used {
                     return None;
                 }
                 // Forget the hits, or in time every key would have the most.
@@ -233,6 +273,16 @@ impl<T> HandStep<T> {
             }
         }
     }
+}
+
+/// Counts a turn of the hand. Returns `true` if the key has been used so recently that it should stay hot.
+fn is_spared(entry: &mut Entry) -> bool {
+    let usage = entry.usage();
+    let is_spared = usage.age() < SPARED_TURNS[usize::from(usage.hits())];
+    if is_spared {
+        entry.set_usage(usage.aged());
+    }
+    is_spared
 }
 
 /// Returns the size of a value in memory, or `None` if it must stay as it is.

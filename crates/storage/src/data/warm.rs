@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use super::{Data, OnExpired};
-use crate::cold::{ColdError, ColdRead};
+use super::{Collection, Data, OnExpired};
+use crate::cold::{ColdError, ColdRead, NeededNodes, NodePosition};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
+use crate::value::ValueRef;
 
 /// The reason why [`Data::warm`] has not made all values hot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +35,8 @@ pub struct Warming {
     pub reads: Vec<Arc<dyn ColdRead>>,
     /// The keys that were made hot, each with its access clock from before the command.
     pub warmed: Vec<(Box<[u8]>, u32)>,
+    /// The keys of which nodes were made hot, each with the positions of those nodes.
+    pub warmed_nodes: Vec<(Box<[u8]>, Vec<NodePosition>)>,
 }
 
 impl Data<'_, '_> {
@@ -48,7 +51,7 @@ impl Data<'_, '_> {
         }
         let cold: Vec<_> = keys
             .into_iter()
-            .filter_map(|key| self.find_cold(key.as_ref()))
+            .filter_map(|key| self.find_if(key.as_ref(), Entry::is_cold))
             .collect();
         if cold.is_empty() {
             Ok(())
@@ -57,15 +60,78 @@ impl Data<'_, '_> {
         }
     }
 
-    /// Finds a live key with a cold value, without side effects.
+    /// Makes the nodes of a list or stream hot that `need` names. Does nothing if `key` has another type. A command
+    /// calls this before it changes anything. `need` is called again until it names no cold node.
+    ///
+    /// # Errors
+    /// See [`Self::warm`].
+    #[inline(always)]
+    pub fn warm_nodes<T: Collection>(
+        &mut self,
+        key: &[u8],
+        need: impl Fn(&T, &mut NeededNodes<'_>),
+    ) -> Result<(), WarmError> {
+        if !self.keyspace().may_have_cold_values() {
+            return Ok(());
+        }
+        self.warm_needed(key, &|value, needed| {
+            _ = T::of(value).map(|value| need(value, needed))
+        })
+    }
+
+    /// Makes all nodes of a list or stream hot.
+    ///
+    /// # Errors
+    /// See [`Self::warm`].
+    pub fn warm_all_nodes(&mut self, key: &[u8]) -> Result<(), WarmError> {
+        self.warm_needed(key, &|value, needed| needed.add_all(value))
+    }
+
+    #[inline(never)]
+    fn warm_needed(
+        &mut self,
+        key: &[u8],
+        need: &dyn Fn(ValueRef<'_>, &mut NeededNodes<'_>),
+    ) -> Result<(), WarmError> {
+        let has_records = |entry: &Entry| {
+            entry
+                .value()
+                .nodes()
+                .is_some_and(|nodes| nodes.may_have_records())
+        };
+        let Some((s, pos)) = self.find_if(key, has_records) else {
+            return Ok(());
+        };
+        let entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
+        let warming = &mut self.effects.warming;
+        loop {
+            let mut needed = NeededNodes::new(key, warming.max_bytes);
+            need(entry.value(), &mut needed);
+            needed.error.map_or(Ok(()), Err)?;
+            let Some(nodes) = entry.value_mut().nodes().filter(|_| !needed.cold.is_empty()) else {
+                return Ok(());
+            };
+            let reads = needed.start_reads();
+            if warming.may_wait && !needed.is_final && reads.iter().any(|read| read.status().is_pending()) {
+                warming.reads = reads;
+                return Err(WarmError::Pending);
+            }
+            warming.max_bytes = warming.max_bytes.saturating_sub(needed.bytes);
+            (warming.warmed_nodes).push((key.into(), needed.cold.keys().copied().collect()));
+            nodes.warm(&needed)?;
+            if needed.is_final {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Finds a live key whose entry passes `test`, without side effects.
     #[inline]
-    fn find_cold(&self, key: &[u8]) -> Option<(u16, Pos)> {
+    fn find_if(&self, key: &[u8], test: impl Fn(&Entry) -> bool) -> Option<(u16, Pos)> {
         let h = self.hash(key);
         let s = self.keyspace().shard_of(h.slot);
         let table = &self.locked.shard_ref(s).dbs[self.db as usize].table;
-        let (pos, entry) = table
-            .find_entry(h.hash, key)
-            .filter(|(_, entry)| entry.is_cold())?;
+        let (pos, entry) = table.find_entry(h.hash, key).filter(|(_, entry)| test(entry))?;
         let is_expired = entry.expire_at_ms().is_some_and(|at| at <= self.now_ms);
         (!is_expired || self.on_expired == OnExpired::Ignore).then_some((s, pos))
     }

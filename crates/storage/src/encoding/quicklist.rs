@@ -17,11 +17,13 @@
 //! A change moves bytes within one node and may shift node pointers. It never moves the elements of other nodes. After
 //! a change in the middle of the list, small neighboring nodes are merged.
 
+mod cold;
 mod iter;
 mod node;
 
 use std::collections::VecDeque;
 
+pub use cold::ListSearch;
 use iter::ListNodeIter;
 pub use iter::QuicklistIter;
 use node::ListNodeStorage;
@@ -49,6 +51,10 @@ pub enum ListEnd {
 pub struct Quicklist {
     nodes: VecDeque<ListNode>,
     len: usize,
+    /// Counts the nodes removed from the front, minus those added there. Positions of cold nodes depend on it.
+    origin: i64,
+    /// False if no node has ever had a record on disk.
+    may_have_records: bool,
 }
 
 /// A node index and an element index within that node.
@@ -64,7 +70,12 @@ impl Quicklist {
     pub fn from_nodes(nodes: impl IntoIterator<Item = ListNode>) -> Self {
         let nodes: VecDeque<ListNode> = nodes.into_iter().filter(|node| node.count() > 0).collect();
         let len = nodes.iter().map(ListNode::count).sum();
-        let mut list = Self { nodes, len };
+        let mut list = Self {
+            may_have_records: nodes.iter().any(|node| node.record().is_some()),
+            nodes,
+            len,
+            origin: 0,
+        };
         (0..list.nodes.len()).for_each(|n| list.compact_inner_node(n));
         list
     }
@@ -73,7 +84,7 @@ impl Quicklist {
     pub fn fork(&mut self) -> Self {
         Self {
             nodes: self.nodes.iter_mut().map(ListNode::fork).collect(),
-            len: self.len,
+            ..*self
         }
     }
 
@@ -121,7 +132,10 @@ impl Quicklist {
         if self.nodes.is_empty() {
             return Some(Listpack::new());
         }
-        let node = self.nodes.front()?;
+        let node = self
+            .nodes
+            .front()
+            .filter(|node| self.nodes.len() == 1 && !node.is_cold())?;
         let small = match limits.max_entries() {
             Some(entries) => node.count() <= entries / 2,
             None => node.bytes() <= limits.max_bytes() / 2,
@@ -197,6 +211,7 @@ impl Quicklist {
                         full.restore_order();
                     }
                     self.nodes.push_front(ListNode::new_head(value, limits));
+                    self.origin -= 1;
                 }
                 ListEnd::Back => self.nodes.push_back(ListNode::of_value(value, limits)),
             }
@@ -233,6 +248,7 @@ impl Quicklist {
             ListEnd::Front => self.nodes.pop_front(),
             ListEnd::Back => self.nodes.pop_back(),
         };
+        self.origin += i64::from(end == ListEnd::Front);
         self.len -= 1;
         self.release_slack();
     }
@@ -263,6 +279,9 @@ impl Quicklist {
             left -= part;
             entry = 0;
             n += 1;
+        }
+        if whole.start == 0 {
+            self.origin += whole.end as i64;
         }
         self.nodes.drain(whole);
         self.len -= count;
@@ -355,7 +374,7 @@ impl Quicklist {
     }
 
     /// Removes elements equal to `value`, and returns the number removed. `most` limits that number. `end` selects
-    /// whether the search starts at the head or the tail.
+    /// whether the search starts at the head or the tail. Skips cold nodes.
     pub fn remove_equal(&mut self, end: ListEnd, value: &[u8], most: usize, limits: ListLimits) -> usize {
         let mut removed = 0;
         let count = self.nodes.len();
@@ -420,7 +439,7 @@ impl Quicklist {
 
     /// Iterates over up to `count` elements starting at index `start`.
     pub fn iter_range(&self, start: usize, count: usize) -> QuicklistIter<'_> {
-        match self.seek(start) {
+        match self.seek(start).filter(|_| count > 0) {
             Some((n, entry)) => QuicklistIter {
                 nodes: self.nodes.range(n + 1..),
                 current: self.nodes[n].iter_from(entry),

@@ -96,6 +96,9 @@ mod tests {
         fn value(&mut self, _: &KeyMeta<'_>, _: ValueRef<'_>) {
             self.0 += 1;
         }
+        fn part(&mut self, _: &KeyMeta<'_>, _: ValueRef<'_>, part: &crate::cold::Part) {
+            self.0 += usize::from(part.is_first);
+        }
         fn begin(&mut self, _: &KeyMeta<'_>, _: Kind, _: usize) {
             self.0 += 1;
         }

@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use super::SnapshotError;
 use super::pressure::{Gauge, PressureWatcher};
+use super::{KeyMeta, SnapshotError};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::{UndoLedger, UndoOrigin};
@@ -20,16 +20,36 @@ use crate::value::{HeapStr, Value, ValueMut};
 
 /// A key's value at the time the snapshot started (its pre-image), waiting to be written to the snapshot.
 #[derive(Debug)]
-pub(super) struct Image {
+pub(crate) struct Image {
     pub(super) db: u32,
     pub(super) key: Box<[u8]>,
     pub(super) expire_at_ms: Option<i64>,
     pub(super) access: u32,
-    pub(super) value: Value,
+    pub(crate) value: Value,
     pub(super) bytes: usize,
 }
 
 impl Image {
+    pub(super) fn new(entry: &Entry, db: u32, value: Value) -> Self {
+        Self {
+            db,
+            key: entry.key().into(),
+            expire_at_ms: entry.expire_at_ms(),
+            access: entry.access(),
+            value,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn meta(&self) -> KeyMeta<'_> {
+        KeyMeta {
+            db: self.db,
+            key: &self.key,
+            expire_at_ms: self.expire_at_ms,
+            access: self.access,
+        }
+    }
+
     /// Returns the extra memory that this saved value uses, in bytes.
     ///
     /// Strings, lists and streams share memory with the key's current value. If a command `is_changing` the key, it may
@@ -39,7 +59,8 @@ impl Image {
         const ALLOC_OVERHEAD_BYTES: usize = 16;
         /// Most shared bytes counted for a list or stream, because a change usually leaves most of a long one shared.
         const MAX_SHARED_BYTES: usize = 1 << 20;
-        let handles = || self.value.free_effort() * size_of::<Value>();
+        // The handles of a backlog on disk could exceed the whole budget, and making writers wait would not shrink them.
+        let handles = || (self.value.free_effort() * size_of::<Value>()).min(MAX_SHARED_BYTES);
         let value = match &self.value {
             Value::Heap(_) if is_changing => self.value.as_ref().memory_usage(1),
             Value::List(_) | Value::Stream(_) if is_changing => {
@@ -92,6 +113,33 @@ impl ImageQueue {
     }
 }
 
+/// The images of long values. Those with cold nodes are at the back.
+#[derive(Debug, Default)]
+pub(crate) struct LongImages(pub(crate) VecDeque<Arc<Mutex<Image>>>);
+
+impl LongImages {
+    fn push(&mut self, image: Image) {
+        match image.value.as_ref().has_cold_nodes() {
+            true => self.0.push_back(Arc::new(Mutex::new(image))),
+            false => self.0.push_front(Arc::new(Mutex::new(image))),
+        }
+    }
+
+    /// Returns the image to write next. One with cold nodes may take minutes, so it waits until the scan is over. No
+    /// other images pile up then.
+    pub(super) fn next(&self, is_scan_over: bool) -> Option<Arc<Mutex<Image>>> {
+        let is_due =
+            |image: &&Arc<Mutex<Image>>| is_scan_over || !image.lock().value.as_ref().has_cold_nodes();
+        self.0.front().filter(is_due).cloned()
+    }
+
+    /// Removes an image. Returns `false` if the snapshot has been aborted.
+    pub(super) fn remove(&mut self, image: &Arc<Mutex<Image>>) -> bool {
+        let at = self.0.iter().position(|other| Arc::ptr_eq(other, image));
+        at.and_then(|at| self.0.remove(at)).is_some()
+    }
+}
+
 /// The location of a collection: its current database number and key name.
 pub(super) type KeyLocation = (u32, Box<[u8]>);
 
@@ -99,6 +147,9 @@ pub(super) type KeyLocation = (u32, Box<[u8]>);
 #[derive(Debug, Default)]
 pub struct SnapshotCut {
     pub(super) images: ImageQueue,
+    /// The images of long lists and streams. They are written in parts. Their nodes go cold like those of
+    /// keys, because they would otherwise keep all the memory that the keys give up.
+    pub(crate) long_images: Mutex<LongImages>,
     pub(super) pressure: Gauge,
     /// Collections that were removed from the keyspace while being scanned, indexed by `UndoOrigin::id`.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
@@ -179,6 +230,8 @@ impl SnapshotCut {
         while let Some(images) = self.images.pop() {
             self.sub_bytes(images.iter().map(|image| image.bytes).sum());
         }
+        let long = std::mem::take(&mut *self.long_images.lock());
+        self.sub_bytes(long.0.iter().map(|image| image.lock().bytes).sum());
         let removed = std::mem::take(&mut *self.removed.lock());
         self.sub_bytes(removed.values().map(|image| image.bytes).sum());
         let tables = std::mem::take(&mut *self.tables.lock());
@@ -194,7 +247,10 @@ impl SnapshotCut {
     fn push(&self, mut image: Image, is_changing: bool) {
         image.bytes = image.cost(is_changing);
         self.add_bytes(image.bytes);
-        self.images.push(image);
+        match image.value.as_ref().is_long(usize::MAX) {
+            true => self.long_images.lock().push(image),
+            false => self.images.push(image),
+        }
         if self.is_over() {
             self.free(); // the snapshot was aborted in the meantime
         }
@@ -273,15 +329,8 @@ fn set_aside(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_
     if cut.is_over() || open_big(cut, entry, db, cut_db) {
         return None;
     }
-    let (expire_at_ms, access, key) = (entry.expire_at_ms(), entry.access(), entry.key().into());
-    Some(Image {
-        db: cut_db,
-        key,
-        expire_at_ms,
-        access,
-        value: image_of(entry),
-        bytes: 0,
-    })
+    let value = image_of(entry);
+    Some(Image::new(entry, cut_db, value))
 }
 
 /// Prepares a big collection for incremental scanning. Returns `false` if the value is not a big collection.

@@ -81,6 +81,12 @@ impl SnapshotSink for Recorder {
         self.add((meta.db, meta.key.to_vec()), meta.expire_at_ms, plain(value));
     }
 
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &crate::cold::Part) {
+        if part.is_last {
+            self.value(meta, whole);
+        }
+    }
+
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
         assert!(self.open.is_none(), "a collection inside of another");
         let empty = match kind {

@@ -6,9 +6,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use parking_lot::Mutex;
+
 use super::cut::{Image, SnapshotCut, defer};
 use super::{KeyMeta, SnapshotError, SnapshotSink, WalkProgress, meta_of};
-use crate::cold::{ColdRead, ColdSweep};
+use crate::cold::{ColdRead, ColdSweep, PartCursor};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
@@ -41,6 +43,8 @@ pub struct Walker<'k> {
     sweep: Option<Box<dyn ColdSweep>>,
     /// The rest of a batch of saved old values.
     images: VecDeque<Image>,
+    /// The long value that is being written in parts.
+    long: Option<(Arc<Mutex<Image>>, PartCursor)>,
 }
 
 impl<'k> Walker<'k> {
@@ -66,6 +70,7 @@ impl<'k> Walker<'k> {
             open: None,
             sweep: locked.keyspace().cold_store.get().map(|store| store.sweep()),
             images: VecDeque::new(),
+            long: None,
         })
     }
 
@@ -101,6 +106,10 @@ impl<'k> Walker<'k> {
             }
             return Ok(WalkProgress::More);
         }
+        if self.long.is_some() {
+            self.emit_part(sink)?;
+            return Ok(WalkProgress::More);
+        }
         if self.images.is_empty() {
             self.images = self.cut.images.pop().unwrap_or_default().into();
         }
@@ -122,6 +131,11 @@ impl<'k> Walker<'k> {
             }
             return Ok(WalkProgress::More);
         }
+        let is_scan_over = self.next_shard as usize == self.keyspace.shard_count();
+        if let Some(image) = self.cut.long_images.lock().next(is_scan_over) {
+            self.long = Some((image, PartCursor::default()));
+            return Ok(WalkProgress::More);
+        }
         if self.sweep.is_some() {
             self.sweep_records(sink)?;
             return Ok(WalkProgress::More);
@@ -129,6 +143,10 @@ impl<'k> Walker<'k> {
         if (self.next_shard as usize) < self.keyspace.shard_count() {
             self.walk_shard(sink);
             return Ok(WalkProgress::More);
+        }
+        // An abort in the meantime has emptied the queues.
+        if let Some(error) = self.error() {
+            return Err(error);
         }
         self.cut.over.store(true, Ordering::Release);
         self.cut.pressure.close();
@@ -154,12 +172,7 @@ impl<'k> Walker<'k> {
         }
         reads.iter().try_for_each(|read| read.wait())?;
         for image in self.images.drain(..count) {
-            let meta = KeyMeta {
-                db: image.db,
-                key: &image.key,
-                expire_at_ms: image.expire_at_ms,
-                access: image.access,
-            };
+            let meta = image.meta();
             match image.value.as_ref() {
                 ValueRef::Cold(_) if !sink.wants(&image.key) => {}
                 ValueRef::Cold(cold) if !sink.accepts_cold(cold) => sink.value(&meta, cold.load()?.as_ref()),
@@ -169,6 +182,30 @@ impl<'k> Walker<'k> {
             drop(image);
             self.cut.sub_bytes(bytes);
         }
+        Ok(())
+    }
+
+    /// Writes the next part of the open long value, or else lets go of that value.
+    fn emit_part(&mut self, sink: &mut impl SnapshotSink) -> Result<(), SnapshotError> {
+        let Some((image, cursor)) = &mut self.long else {
+            return Ok(());
+        };
+        let locked = image.lock();
+        let part = sink
+            .wants(&locked.key)
+            .then(|| cursor.next(locked.value.as_ref()));
+        let key = locked.key.clone();
+        drop(locked);
+        if let Some(part) = part.flatten() {
+            let (part, image) = (part.load(&key)?, image.lock());
+            sink.part(&image.meta(), image.value.as_ref(), &part);
+            return Ok(());
+        }
+        let is_queued = self.cut.long_images.lock().remove(image);
+        if is_queued {
+            self.cut.sub_bytes(image.lock().bytes);
+        }
+        self.long = None;
         Ok(())
     }
 
@@ -248,7 +285,7 @@ impl<'k> Walker<'k> {
         let mut cursor = 0;
         loop {
             cursor = table.walk(cursor, |entry| {
-                if entry.epoch() != epoch && entry.is_cold() {
+                if entry.epoch() != epoch && (entry.is_cold() || entry.value().is_long(usize::MAX)) {
                     defer(&self.cut, entry, epoch, db, db);
                 } else if entry.epoch() != epoch {
                     entry.set_epoch(epoch);
@@ -353,8 +390,8 @@ fn take(
 ) {
     let large = match entry.value() {
         ValueRef::Heap(text) => text.as_slice().len() >= LONG_STRING_BYTES,
-        ValueRef::List(list) => list.node_count() > 1,
-        ValueRef::Stream(stream) => stream.node_count() > 1,
+        ValueRef::List(list) => list.node_count() > 1 || entry.value().has_cold_nodes(),
+        ValueRef::Stream(stream) => stream.node_count() > 1 || entry.value().has_cold_nodes(),
         ValueRef::Extension(value) => value.elements() > 1,
         ValueRef::Cold(_) if !sink.wants(entry.key()) => return entry.set_epoch(epoch),
         ValueRef::Cold(cold) => !sink.accepts_cold(cold),

@@ -11,8 +11,9 @@ mod tests;
 use std::borrow::Cow;
 use std::ops::Range;
 
+use crate::cold::NeededNodes;
 use crate::encoding::listpack::{Item, Listpack};
-pub use crate::encoding::quicklist::{ListEnd, ListLimits, ListNode, NodeRef, QuicklistIter};
+pub use crate::encoding::quicklist::{ListEnd, ListLimits, ListNode, ListSearch, NodeRef, QuicklistIter};
 use crate::encoding::quicklist::{Quicklist, remove_equal};
 use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::tagged::{OneOf2, Tagged2};
@@ -41,17 +42,33 @@ impl List {
     /// Creates a list from `nodes` in order, as when loading an RDB. A single small node becomes a listpack.
     pub fn from_nodes(nodes: impl IntoIterator<Item = ListNode>, limits: &ListLimits) -> Self {
         let mut list = Quicklist::from_nodes(nodes);
-        let mut only = list.nodes();
-        let fits = match (only.next(), only.next()) {
-            (None, _) => return Self::new(),
-            (Some(NodeRef::Packed(pack)), None) => limits.allows(pack.total_bytes(), pack.len()),
-            _ => false,
-        };
-        drop(only);
+        if list.is_empty() {
+            return Self::new();
+        }
+        let fits = list.nodes().len() == 1
+            && matches!(list.nodes().next(), Some(NodeRef::Packed(pack)) if limits.allows(pack.total_bytes(), pack.len()));
         if fits && let Some(pack) = list.take_only_pack() {
             return Self(Tagged2::from_a(pack));
         }
+        Self::from_quicklist(list)
+    }
+
+    pub(crate) fn from_quicklist(list: Quicklist) -> Self {
         Self(Tagged2::from_b(Box::new(list)))
+    }
+
+    pub(crate) fn as_quicklist(&self) -> Option<&Quicklist> {
+        match self.0.as_ref() {
+            OneOf2::A(_) => None,
+            OneOf2::B(list) => Some(list),
+        }
+    }
+
+    pub(crate) fn as_quicklist_mut(&mut self) -> Option<&mut Quicklist> {
+        match self.0.as_mut() {
+            OneOf2::A(_) => None,
+            OneOf2::B(list) => Some(list),
+        }
     }
 
     /// Creates a list with the encoding `listpack`, whatever its size.
@@ -137,6 +154,35 @@ impl List {
     /// Returns the number of nodes that [`List::nodes`] yields.
     pub fn node_count(&self) -> usize {
         self.free_effort()
+    }
+
+    // ---- cold nodes ----
+
+    /// Names the nodes that hold the elements in `range`.
+    pub fn need(&self, range: Range<usize>, needed: &mut NeededNodes<'_>) {
+        self.as_quicklist().inspect(|list| list.need(range, needed));
+    }
+
+    /// Names the node that holds the element at `index`. Negative indexes count from the end.
+    pub fn need_index(&self, index: i64, needed: &mut NeededNodes<'_>) {
+        self.resolve(index)
+            .inspect(|index| self.need(*index..index + 1, needed));
+    }
+
+    /// Names the nodes for popping `count` elements from `end`, and for a push there. That includes the next element,
+    /// because its node decides whether the list becomes a listpack.
+    pub fn need_end(&self, end: ListEnd, count: usize, needed: &mut NeededNodes<'_>) {
+        let (len, count) = (self.len(), count.saturating_add(1));
+        match end {
+            ListEnd::Front => self.need(0..count, needed),
+            ListEnd::Back => self.need(len.saturating_sub(count)..len, needed),
+        }
+    }
+
+    /// Names the nodes in which `search` finds a match. Searches skip all other cold nodes. May wait for the disk.
+    pub fn need_matches(&self, search: &ListSearch<'_>, needed: &mut NeededNodes<'_>) {
+        self.as_quicklist()
+            .inspect(|list| list.need_matches(search, needed));
     }
 
     // ---- reading ----

@@ -15,10 +15,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::cold::RECORD_BYTES;
 use crate::encoding::block_map::BlockMap;
 use crate::encoding::listpack::{Item, Listpack, MAX_BYTES};
 use crate::encoding::relocate::{Defragment, Relocator};
 
+mod cold;
 mod cursor;
 mod dedup;
 mod group;
@@ -102,6 +104,8 @@ struct StreamData {
     /// True if a consumer group may contain entries that were released by XNACK. If false, there is no need to search
     /// the groups for such entries.
     may_have_released: bool,
+    /// False if no node has ever had a record on disk.
+    may_have_records: bool,
 }
 
 impl Default for Stream {
@@ -161,6 +165,10 @@ impl Stream {
     /// Sets the last id. The caller must ensure that no entry has a greater id.
     pub fn set_last_id(&mut self, id: StreamId) {
         self.0.last_id = id;
+        // Later nodes have only deleted entries. A new entry would join one, and have an id below the node's.
+        while let Some((first, _)) = self.0.nodes.iter().next_back().filter(|(first, _)| *first > id) {
+            self.0.nodes.remove(&first);
+        }
     }
 
     /// Sets how many entries were ever added.
@@ -208,6 +216,7 @@ impl Stream {
         let fits = |node: &StreamNode| {
             let (bytes, counts) = (node.listpack_bytes(), node.counts());
             bytes + size < max_bytes
+                && !node.is_cold()
                 && bytes + bound + ENTRY_METADATA_BYTES <= MAX_BYTES
                 && (limits.node_max_entries == 0 || counts.live + counts.deleted < limits.node_max_entries)
         };
@@ -382,7 +391,7 @@ impl Stream {
             .nodes
             .iter()
             .take(looked)
-            .map(|(_, node)| node.buffer.as_bytes().len())
+            .map(|(_, node)| node.buffer.as_bytes().len() + node.record.as_ref().map_or(0, |_| RECORD_BYTES))
             .sum();
         let packs = match looked {
             0 => 0,

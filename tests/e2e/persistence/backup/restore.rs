@@ -232,3 +232,33 @@ fn an_encrypted_backup_is_restored_over_tls_with_a_login() -> Result<()> {
     assert_eq!(digest(&target)?, digest(&source)?);
     Ok(())
 }
+
+#[test]
+fn a_stream_that_exceeds_one_command_is_restored_with_its_groups() -> Result<()> {
+    let (_directory, path) = directory()?;
+    let source = start(&[("backup-destination", &path)])?;
+    let adds: Vec<_> = (1..=30)
+        .map(|id| format!("XADD stream {id} f {}", "v".repeat(50_000)))
+        .collect();
+    run(&source, &adds.iter().map(String::as_str).collect::<Vec<_>>())?;
+    run(
+        &source,
+        &[
+            "XGROUP CREATE stream group 0",
+            "XREADGROUP GROUP group one COUNT 2 STREAMS stream >",
+            "XDEL stream 30",
+        ],
+    )?;
+    back_up(&source)?;
+    let target = start(&[("proto-max-bulk-len", "1mb")])?;
+    restore(&path, &target, &[])?;
+    for line in [
+        "DEBUG DIGEST",
+        "XINFO GROUPS stream",
+        "XPENDING stream group",
+        "XADD stream 30 f v",
+    ] {
+        assert_eq!(reply(&target, line)?, reply(&source, line)?);
+    }
+    Ok(())
+}

@@ -4,6 +4,7 @@
 
 use holdfast_cluster_state::SlotSet;
 use holdfast_persistence_files::aof::Commands;
+use holdfast_storage::cold::Part;
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
@@ -36,6 +37,10 @@ impl SnapshotSink for OfSlots<'_> {
         if self.wants(meta.key) {
             self.commands.value(meta, value);
         }
+    }
+
+    fn part(&mut self, meta: &KeyMeta<'_>, whole: ValueRef<'_>, part: &Part) {
+        self.commands.part(meta, whole, part);
     }
 
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {

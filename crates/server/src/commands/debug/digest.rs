@@ -3,7 +3,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_engine::execute;
-use holdfast_storage::cold::ColdError;
+use holdfast_storage::cold::{ColdError, PartCursor};
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::{Locked, ShardSet};
@@ -28,7 +28,7 @@ pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         args.from(2)
             .map(|key| {
                 data.peek_entry(key).map_or(Ok(Digest::default()), |entry| {
-                    entry.with_loaded(|entry| of(ValueDigest::new(kind(entry.kind())), entry))
+                    of(ValueDigest::new(kind(entry.kind())), entry)
                 })
             })
             .collect::<Result<Vec<_>, _>>()
@@ -53,7 +53,7 @@ fn dataset(locked: &mut Locked<'_>) -> Result<Digest, ColdError> {
                     open = true;
                 }
                 let start = ValueDigest::with_key(entry.key(), kind(entry.kind()));
-                sum.entry(&entry.with_loaded(|entry| of(start, entry))?);
+                sum.entry(&of(start, entry)?);
             }
         }
     }
@@ -75,8 +75,20 @@ fn kind(kind: Kind) -> DigestType {
     }
 }
 
-fn of(mut digest: ValueDigest, entry: &Entry) -> Digest {
-    match entry.value() {
+fn of(mut digest: ValueDigest, entry: &Entry) -> Result<Digest, ColdError> {
+    if entry.value().has_cold_nodes() {
+        let mut parts = PartCursor::default();
+        while let Some(part) = parts.next(entry.value()) {
+            add(&mut digest, part.load(entry.key())?.nodes.as_ref());
+        }
+    } else {
+        entry.with_loaded(|entry| add(&mut digest, entry.value()))?;
+    }
+    Ok(digest.finish(entry.expire_at_ms().is_some()))
+}
+
+fn add(digest: &mut ValueDigest, value: ValueRef<'_>) {
+    match value {
         ValueRef::Int(i) => digest.item(i.to_string().as_bytes()),
         ValueRef::Str { bytes, .. } => digest.item(bytes),
         ValueRef::Heap(text) => digest.item(text.as_slice()),
@@ -94,7 +106,7 @@ fn of(mut digest: ValueDigest, entry: &Entry) -> Digest {
             .iter()
             .for_each(|(member, score)| member.with_bytes(|bytes| digest.scored(bytes, score))),
         ValueRef::Cold(cold) => cold.unexpected(),
-        ValueRef::Extension(value) => value.digest(&mut digest),
+        ValueRef::Extension(value) => value.digest(digest),
         ValueRef::Stream(stream) => stream.iter().for_each(|entry| {
             digest.stream_id(entry.id.ms, entry.id.seq);
             entry.fields.for_each(|(field, value)| {
@@ -103,5 +115,4 @@ fn of(mut digest: ValueDigest, entry: &Entry) -> Digest {
             });
         }),
     }
-    digest.finish(entry.expire_at_ms().is_some())
 }

@@ -23,11 +23,19 @@ fn with_entry<R>(
     let db = call.session.db;
     call.with_key(args.get(2), |locked, w| {
         let access_ms = w.settings.access.time_ms(w.now_ms);
+        let max_bytes = w.settings.limits.command_memory_bytes;
         let mut data = execute::data_to_read(w, locked, db);
-        match data.peek_entry(args.get(2)) {
-            None => Err(CmdError::NoSuchKey.into()),
-            Some(entry) => entry.with_loaded(|entry| f(entry, access_ms))?,
-        }
+        let entry = data.peek_entry(args.get(2)).ok_or(CmdError::NoSuchKey)?;
+        let Some(value) = entry
+            .value()
+            .loaded(entry.key(), max_bytes)
+            .map_err(CmdError::from)?
+        else {
+            return f(entry, access_ms);
+        };
+        let mut loaded = Entry::new(entry.key(), value, entry.expire_at_ms());
+        loaded.set_access(entry.access());
+        f(&loaded, access_ms)
     })
 }
 

@@ -38,10 +38,36 @@ impl<'a> QuicklistIter<'a> {
         }
     }
 
-    /// Advances past the first element equal to `value`. Returns the number of elements skipped before the match.
+    /// Ends the iterator after at most `count` more elements.
+    pub fn limit(&mut self, count: usize) {
+        self.left = self.left.min(count);
+    }
+
+    /// Advances past the first element equal to `value`. Returns the number of elements skipped before the match. Cold
+    /// nodes are skipped as a whole.
     pub fn position_of(&mut self, value: &[u8]) -> Option<usize> {
-        let needle = Needle::new(value);
-        self.position(|item| needle.matches(&item))
+        let (needle, before) = (Needle::new(value), self.left);
+        while self.left > 0 {
+            if let Some(item) = self.next_of_node() {
+                self.left -= 1;
+                if needle.matches(&item) {
+                    return Some(before - self.left - 1);
+                }
+                continue;
+            }
+            match self.next_node()? {
+                node if node.is_cold() => self.left = self.left.saturating_sub(node.count()),
+                node => self.current = node.iter(),
+            }
+        }
+        None
+    }
+
+    fn next_node(&mut self) -> Option<&'a ListNode> {
+        match self.end {
+            ListEnd::Front => self.nodes.next(),
+            ListEnd::Back => self.nodes.next_back(),
+        }
     }
 
     fn next_of_node(&mut self) -> Option<Item<'a>> {
@@ -81,11 +107,7 @@ impl<'a> Iterator for QuicklistIter<'a> {
                 self.left -= 1;
                 return Some(item);
             }
-            let node = match self.end {
-                ListEnd::Front => self.nodes.next(),
-                ListEnd::Back => self.nodes.next_back(),
-            };
-            self.current = node?.iter();
+            self.current = self.next_node()?.iter();
         }
     }
 

@@ -4,11 +4,14 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::ListEnd;
-use super::iter::ListNodeIter;
+use super::iter::{ListNodeIter, QuicklistIter};
+use super::{ListEnd, Quicklist};
+use crate::cold::{CoolNode, NodeRecord, RECORD_BYTES, unexpected_cold_node};
 use crate::encoding::listpack::dense::DensePack;
 use crate::encoding::listpack::{Item, Listpack, Position};
 use crate::encoding::relocate::Relocator;
+use crate::types::list::List;
+use crate::value::ValueRef;
 
 /// Size limit of a node, in bytes. Applies only if `list-max-listpack-size` specifies an entry count.
 const SAFETY_BYTES: usize = 8 * 1024;
@@ -81,6 +84,10 @@ pub(super) enum ListNodeStorage {
     /// A compact form for a node that is in the middle of the list and has short elements. The node is converted back
     /// to a listpack when it is modified.
     Dense(Arc<DensePack>),
+    /// One of the forms above, which has not changed since it got its record on disk.
+    Recorded(Box<(ListNodeStorage, Arc<NodeRecord>)>),
+    /// The content is only on disk.
+    Cold(Arc<NodeRecord>),
 }
 
 impl ListNodeStorage {
@@ -91,9 +98,37 @@ impl ListNodeStorage {
             Self::SharedPacked(pack) => *self = Self::Packed(Listpack::clone(pack)),
             Self::SharedPlain(element) => *self = Self::Plain(Box::clone(element)),
             Self::Dense(pack) => *self = Self::Packed(pack.to_listpack()),
-            Self::Packed(_) | Self::Plain(_) => {}
+            Self::Recorded(recorded) => {
+                *self = recorded.0.take();
+                return self.own();
+            }
+            Self::Packed(_) | Self::Plain(_) | Self::Cold(_) => {}
         }
         self
+    }
+
+    fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::Plain(Box::default()))
+    }
+
+    #[inline]
+    fn content(&self) -> ListNodeContent<'_> {
+        let mut storage = self;
+        loop {
+            return match storage {
+                Self::Packed(pack) => ListNodeContent::Packed(pack),
+                Self::Reversed(pack) => ListNodeContent::Reversed(pack),
+                Self::Dense(pack) => ListNodeContent::Dense(pack),
+                Self::Plain(element) => ListNodeContent::Plain(element),
+                Self::SharedPacked(pack) => ListNodeContent::Packed(pack),
+                Self::SharedPlain(element) => ListNodeContent::Plain(element),
+                Self::Recorded(recorded) => {
+                    storage = &recorded.0;
+                    continue;
+                }
+                Self::Cold(_) => unexpected_cold_node(),
+            };
+        }
     }
 }
 
@@ -153,14 +188,60 @@ impl ListNode {
 
     /// Returns the node's content in normal order. This makes a copy if the node is reversed or dense.
     pub fn view(&self) -> NodeRef<'_> {
-        match &self.inner {
-            ListNodeStorage::Packed(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
-            ListNodeStorage::Reversed(pack) => NodeRef::Packed(Cow::Owned(pack.reversed())),
-            ListNodeStorage::Dense(pack) => NodeRef::Packed(Cow::Owned(pack.to_listpack())),
-            ListNodeStorage::Plain(element) => NodeRef::Plain(element),
-            ListNodeStorage::SharedPacked(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
-            ListNodeStorage::SharedPlain(element) => NodeRef::Plain(element),
+        match self.content() {
+            ListNodeContent::Packed(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
+            ListNodeContent::Reversed(pack) => NodeRef::Packed(Cow::Owned(pack.reversed())),
+            ListNodeContent::Dense(pack) => NodeRef::Packed(Cow::Owned(pack.to_listpack())),
+            ListNodeContent::Plain(element) => NodeRef::Plain(element),
         }
+    }
+
+    /// Returns the node as a cold one, unless `cool` refuses.
+    #[must_use]
+    pub fn cooled(mut self, cool: &mut CoolNode<'_>) -> Self {
+        let alone = List::from_quicklist(Quicklist::from_nodes([self.clone()]));
+        if let Some(cold) = cool(ValueRef::List(&alone)) {
+            self.attach().set(cold);
+            self.release();
+        }
+        self
+    }
+
+    pub(super) fn is_cold(&self) -> bool {
+        matches!(self.inner, ListNodeStorage::Cold(_))
+    }
+
+    pub(super) fn record(&self) -> Option<&Arc<NodeRecord>> {
+        if let ListNodeStorage::Recorded(recorded) = &self.inner {
+            return Some(&recorded.1);
+        }
+        let ListNodeStorage::Cold(record) = &self.inner else {
+            return None;
+        };
+        Some(record)
+    }
+
+    /// Returns the record of a hot node, which is new unless it has one.
+    pub(super) fn attach(&mut self) -> Arc<NodeRecord> {
+        self.record().cloned().unwrap_or_else(|| {
+            let record = Arc::default();
+            self.inner = ListNodeStorage::Recorded(Box::new((self.inner.take(), Arc::clone(&record))));
+            record
+        })
+    }
+
+    /// Makes the node cold if its record has been written.
+    pub(super) fn release(&mut self) {
+        if let Some(record) = self.record().filter(|record| record.is_written()) {
+            self.inner = ListNodeStorage::Cold(Arc::clone(record));
+        }
+    }
+
+    /// Makes a cold node hot. Returns `None` if `loaded` cannot be its content.
+    pub(super) fn install(&mut self, loaded: Self) -> Option<()> {
+        let record = Arc::clone(self.record().filter(|_| loaded.count == self.count)?);
+        self.inner = ListNodeStorage::Recorded(Box::new((loaded.inner, record)));
+        Some(())
     }
 
     /// Puts the elements of a reversed node back in normal order. This is needed, for example, when the node is no
@@ -180,16 +261,24 @@ impl ListNode {
         }
     }
 
-    /// Returns a copy of the node that shares its content copy-on-write.
+    /// Returns a copy of the node that shares its content copy-on-write, or that is cold.
     pub(super) fn fork(&mut self) -> Self {
+        if let Some(record) = self.record().filter(|record| record.is_written()) {
+            return Self {
+                inner: ListNodeStorage::Cold(Arc::clone(record)),
+                count: self.count,
+            };
+        }
         self.restore_order();
-        match std::mem::replace(&mut self.inner, ListNodeStorage::Plain(Box::default())) {
+        match self.inner.take() {
             ListNodeStorage::Packed(pack) => self.inner = ListNodeStorage::SharedPacked(Arc::new(pack)),
             ListNodeStorage::Plain(element) => self.inner = ListNodeStorage::SharedPlain(Arc::new(element)),
             shared @ (ListNodeStorage::Reversed(_)
             | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
-            | ListNodeStorage::SharedPlain(_)) => self.inner = shared,
+            | ListNodeStorage::SharedPlain(_)
+            | ListNodeStorage::Recorded(_)
+            | ListNodeStorage::Cold(_)) => self.inner = shared,
         }
         self.clone()
     }
@@ -209,6 +298,9 @@ impl ListNode {
 
     /// Returns the heap usage in bytes. A dense node uses less than its size as a listpack.
     pub(super) fn memory_usage(&self) -> usize {
+        if self.is_cold() {
+            return RECORD_BYTES;
+        }
         if let ListNodeContent::Dense(pack) = self.content() {
             return pack.memory_usage();
         }
@@ -250,15 +342,18 @@ impl ListNode {
         }
     }
 
-    fn content(&self) -> ListNodeContent<'_> {
-        match &self.inner {
-            ListNodeStorage::Packed(pack) => ListNodeContent::Packed(pack),
-            ListNodeStorage::Reversed(pack) => ListNodeContent::Reversed(pack),
-            ListNodeStorage::Dense(pack) => ListNodeContent::Dense(pack),
-            ListNodeStorage::Plain(element) => ListNodeContent::Plain(element),
-            ListNodeStorage::SharedPacked(pack) => ListNodeContent::Packed(pack),
-            ListNodeStorage::SharedPlain(element) => ListNodeContent::Plain(element),
+    /// Iterates over the elements starting from `end`.
+    pub(super) fn iter_from_end(&self, end: ListEnd) -> QuicklistIter<'_> {
+        QuicklistIter {
+            nodes: Default::default(),
+            current: self.iter(),
+            left: self.count(),
+            end,
         }
+    }
+
+    fn content(&self) -> ListNodeContent<'_> {
+        self.inner.content()
     }
 
     /// Inserts `value` before the element at index `entry`, or appends it if the index is past the end. Returns `false`
@@ -270,16 +365,12 @@ impl ListNode {
         }
         let (pack, reversed) = match &mut self.inner {
             ListNodeStorage::Reversed(pack) => (pack, true),
-            inner => match inner.own() {
-                ListNodeStorage::Packed(pack) => (pack, false),
-                ListNodeStorage::Plain(_)
-                | ListNodeStorage::Reversed(_)
-                | ListNodeStorage::Dense(_)
-                | ListNodeStorage::SharedPacked(_)
-                | ListNodeStorage::SharedPlain(_) => {
+            inner => {
+                let ListNodeStorage::Packed(pack) = inner.own() else {
                     return false;
-                }
-            },
+                };
+                (pack, false)
+            }
         };
         let bytes = pack.total_bytes() + Listpack::entry_bound(value.len());
         if limits.is_large(value.len()) || !limits.allows(bytes, count + 1) {
@@ -316,7 +407,9 @@ impl ListNode {
             | ListNodeStorage::Reversed(_)
             | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
-            | ListNodeStorage::SharedPlain(_) => *self = Self::packed(Listpack::new()),
+            | ListNodeStorage::SharedPlain(_)
+            | ListNodeStorage::Recorded(_) => *self = Self::packed(Listpack::new()),
+            ListNodeStorage::Cold(_) => unexpected_cold_node(),
         }
     }
 
@@ -338,6 +431,9 @@ impl ListNode {
     /// The merged node may fill at most three quarters of the size limit, because a fuller node might soon have to be
     /// split again.
     pub(super) fn try_join(&mut self, next: Self, limits: ListLimits) -> Option<Self> {
+        if self.is_cold() || next.is_cold() {
+            return Some(next);
+        }
         let bytes = self.bytes() + next.bytes();
         if !limits.allows(bytes + limits.max_bytes() / 4, (self.count + next.count) as usize) {
             return Some(next);
@@ -368,15 +464,12 @@ impl ListNode {
 
     /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
     pub(super) fn remove_equal(&mut self, end: ListEnd, value: &[u8], most: usize) -> usize {
-        if let ListNodeStorage::Dense(pack) = &self.inner
-            && !pack.iter_from(0).any(|item| item.eq_bytes(value))
-        {
-            return 0;
-        }
-        if let ListNodeStorage::SharedPacked(pack) = &self.inner
-            && !pack.iter().any(|item| item.eq_bytes(value))
-        {
-            // No element matches. Return early, because `own` below would copy a shared node.
+        // Without a match, avoid `own`, which would copy the content or drop its record.
+        let is_owned = matches!(
+            self.inner,
+            ListNodeStorage::Packed(_) | ListNodeStorage::Reversed(_)
+        );
+        if self.is_cold() || (!is_owned && self.iter_from_end(end).position_of(value).is_none()) {
             return 0;
         }
         match self.inner.own() {
@@ -393,13 +486,20 @@ impl ListNode {
             | ListNodeStorage::Reversed(_)
             | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
-            | ListNodeStorage::SharedPlain(_) => 0,
+            | ListNodeStorage::SharedPlain(_)
+            | ListNodeStorage::Recorded(_)
+            | ListNodeStorage::Cold(_) => 0,
         }
     }
 
     /// Lets defragmentation move the node's content to a new allocation. Skips content that is shared with a snapshot.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
-        match &mut self.inner {
+        let mut storage = &mut self.inner;
+        if let ListNodeStorage::Recorded(recorded) = storage {
+            storage = &mut recorded.0;
+        }
+        match storage {
+            ListNodeStorage::Recorded(_) | ListNodeStorage::Cold(_) => {}
             ListNodeStorage::Packed(pack) | ListNodeStorage::Reversed(pack) => pack.relocate(relocator),
             ListNodeStorage::Plain(element) => relocator.bytes(element),
             ListNodeStorage::SharedPacked(pack) => {

@@ -15,7 +15,10 @@
 //! In memory, the field names and the entries are stored in a `RecordBuffer`, with one record per entry. The counts
 //! are struct fields, and an entry's last item is omitted.
 
+use std::sync::Arc;
+
 use super::id::StreamId;
+use crate::cold::{NodeRecord, unexpected_cold_node};
 use crate::encoding::listpack::records::{self, RecordBuffer, RecordItems, listpack_bytes_of};
 use crate::encoding::listpack::{EMPTY_BYTES, Item, Listpack};
 
@@ -82,7 +85,10 @@ pub(super) struct MasterEntryCounts {
 /// node is saved as one listpack, and a listpack is smaller than 4 GiB.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StreamNode {
+    /// Empty if the node is cold.
     pub(super) buffer: RecordBuffer,
+    /// The node's place on disk. A change removes it.
+    pub(super) record: Option<Arc<NodeRecord>>,
     live: u32,
     deleted: u32,
     name_count: u32,
@@ -151,6 +157,11 @@ impl StreamNode {
         EMPTY_BYTES + master + self.content_bytes as usize
     }
 
+    #[inline]
+    pub(super) fn is_cold(&self) -> bool {
+        self.record.is_some() && self.buffer.as_bytes().is_empty()
+    }
+
     pub(super) fn counts(&self) -> MasterEntryCounts {
         MasterEntryCounts {
             live: self.live.into(),
@@ -185,6 +196,7 @@ impl StreamNode {
         }
         self.end_entry(start, item_count(same, field_count));
         self.live += 1;
+        self.record = None;
     }
 
     /// Marks the live entry at `position` as deleted.
@@ -192,9 +204,13 @@ impl StreamNode {
         self.buffer.set_bits(position, DELETED as u8);
         self.live -= 1;
         self.deleted += 1;
+        self.record = None;
     }
 
     fn names(&self) -> RecordItems<'_> {
+        if self.is_cold() {
+            unexpected_cold_node();
+        }
         RecordItems(&self.buffer.as_bytes()[..self.entries_start as usize])
     }
 
@@ -339,6 +355,10 @@ pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(MasterEntryCoun
         }
         let same = flags & SAME_FIELDS as u64 != 0;
         let fields = if same { names } else { number(items.next())? };
+        // XADD cannot add such an entry, so a long stream could not be written as commands.
+        if flags & DELETED as u64 == 0 && (fields == 0 || id.is_zero()) {
+            return Err(DamagedNode);
+        }
         let (each, fixed) = if same {
             (1, FIXED_ITEMS)
         } else {

@@ -57,8 +57,11 @@ impl Stream {
             return Err(Damaged::Order);
         }
         inner.last_id = last;
-        inner.len += counts.live;
         inner.nodes.insert(first, node::StreamNode::from_listpack(&pack));
+        if inner.len == 0 && counts.live > 0 {
+            self.find_first();
+        }
+        self.0.len += counts.live;
         Ok(())
     }
 
@@ -70,7 +73,6 @@ impl Stream {
         if numbers.len != self.0.len || (self.0.len > 0 && numbers.last_id < self.last_entry_id()) {
             return Err(Damaged::Numbers);
         }
-        self.find_first();
         let inner = &mut *self.0;
         inner.last_id = numbers.last_id;
         inner.max_deleted_id = numbers.max_deleted_id;

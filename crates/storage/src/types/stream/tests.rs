@@ -150,6 +150,18 @@ fn a_deleted_entry_may_be_greater_than_those_behind_it() {
 }
 
 #[test]
+fn an_entry_never_joins_an_emptied_node_with_a_greater_id() {
+    let mut stream = numbered(6);
+    stream.remove(id(6, 0));
+    stream.trim(&trim(Bound::MinId(id(6, 0)), false, None, References::Keep));
+    assert_eq!((stream.len(), stream.node_count()), (0, 1));
+    stream.set_last_id(id(1, 0));
+    add(&mut stream, id(2, 0), &vec![(b"f".to_vec(), b"v".to_vec())]).unwrap();
+    let (first, pack) = stream.nodes().next().unwrap();
+    assert_eq!(Stream::new().restore_node(first, pack.as_bytes()), Ok(()));
+}
+
+#[test]
 fn nodes_end_at_their_limits() {
     assert_eq!(numbered(9).node_count(), 3);
     let mut stream = Stream::new();

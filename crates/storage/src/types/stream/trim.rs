@@ -1,9 +1,11 @@
 //! Trimming removes entries from the front, by count or by id. Approximate trimming removes only whole nodes, which is
 //! cheap. Exact trimming also marks entries in the next node as deleted.
 
+use super::cold::info;
 use super::id::StreamId;
 use super::refs::References;
 use super::{Stream, StreamData, node};
+use crate::cold::NeededNodes;
 
 /// The entries to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +55,48 @@ impl Stream {
         removed
     }
 
+    /// Names the nodes for a trim that follows the addition of `added` entries. Whole nodes are dropped unread, unless
+    /// their ids matter to the groups.
+    pub fn need_trim(&self, trim: &Trim, added: u64, needed: &mut NeededNodes<'_>) {
+        let len = self.0.len + added;
+        if matches!(trim.bound, Bound::MaxLen(max) if len <= max)
+            && trim.references != References::Acknowledged
+        {
+            return;
+        }
+        let pending = self.groups().map(|(_, group)| group.pending_len() as u64).sum();
+        let (limit, last_read) = (trim.limit.unwrap_or(u64::MAX), self.last_read());
+        let mut nodes = self.0.nodes.iter().peekable();
+        let mut passed = 0_u64;
+        let is_passed = |(first, node): (StreamId, &node::StreamNode), passed: u64| {
+            if trim.references != References::Acknowledged {
+                return passed + node.counts().live <= limit
+                    && self.0.is_excess((first, node), len - passed, trim.bound);
+            }
+            let removed = passed.saturating_sub(pending);
+            let may_remove = match trim.bound {
+                Bound::MaxLen(max) => len - removed > max,
+                Bound::MinId(id) => first < id,
+            };
+            may_remove && first <= last_read && removed <= limit
+        };
+        while let Some((first, node)) = nodes.next_if(|node| is_passed(*node, passed)) {
+            passed += node.counts().live;
+            if trim.references != References::Keep {
+                needed.add(info((first, node)));
+            }
+        }
+        // The node in which the trim ends, and the one that may then have the first entry.
+        let rest = nodes.filter(|(_, node)| node.counts().live > 0);
+        rest.take(2).for_each(|node| needed.add(info(node)));
+    }
+
+    /// Returns the id up to which the slowest group has read.
+    fn last_read(&self) -> StreamId {
+        let ids = self.groups().map(|(_, group)| group.last_id);
+        ids.min().unwrap_or(StreamId::MAX)
+    }
+
     fn trim_nodes(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
         let want_ids = trim.references == References::Delete;
         let inner = &mut *self.0;
@@ -70,13 +114,7 @@ impl Stream {
             {
                 break;
             }
-            let whole = match trim.bound {
-                Bound::MaxLen(max) => inner.len.saturating_sub(live) >= max,
-                Bound::MinId(id) => node::StreamNodeIter::new(first, node)
-                    .next_back()
-                    .is_none_or(|last| last.entry.id < id),
-            };
-            if whole {
+            if inner.is_excess((first, node), inner.len, trim.bound) {
                 if want_ids {
                     node::StreamNodeIter::new(first, node)
                         .filter(|raw| !raw.deleted)
@@ -98,12 +136,7 @@ impl Stream {
     /// Trims the stream, but keeps each entry that some group has not yet read and acknowledged. As in Redis, trimming
     /// stops after the node in which the MAXLEN or MINID limit is reached.
     fn trim_acknowledged(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
-        // The slowest group has read only up to this id, so no later entry can be trimmed.
-        let last_read = self
-            .groups()
-            .map(|(_, group)| group.last_id)
-            .min()
-            .unwrap_or(StreamId::MAX);
+        let last_read = self.last_read();
         let is_excess = |id: StreamId, removed: u64| match trim.bound {
             Bound::MaxLen(max) => self.0.len.saturating_sub(removed) > max,
             Bound::MinId(min) => id < min,
@@ -130,6 +163,19 @@ impl Stream {
             on_removed(id);
         }
         ids.len() as u64
+    }
+}
+
+impl StreamData {
+    /// Returns `true` if `bound` certainly removes all of a node, when it is the first of a stream with `len` entries.
+    fn is_excess(&self, (first, node): (StreamId, &node::StreamNode), len: u64, bound: Bound) -> bool {
+        match bound {
+            Bound::MaxLen(max) => len.saturating_sub(node.counts().live) >= max,
+            Bound::MinId(id) if node.is_cold() => self.nodes.range(first..=id).nth(1).is_some(),
+            Bound::MinId(id) => node::StreamNodeIter::new(first, node)
+                .next_back()
+                .is_none_or(|last| last.entry.id < id),
+        }
     }
 }
 
