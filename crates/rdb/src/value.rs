@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use holdfast_storage::cold::CoolNode;
+use holdfast_storage::cold::{CoolNode, LONG_VALUE_BYTES};
 use holdfast_storage::encoding::entry::MAX_INLINE_BYTES;
 use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
 use holdfast_storage::encoding::listpack::{self, Item, Listpack};
@@ -79,13 +79,21 @@ pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) 
     read_cooling(input, ty, limits, None)
 }
 
-/// Like [`read_value`], but offers the nodes of a list or stream to `cool` as they arrive.
+/// Like [`read_value`], but offers the nodes of a long list or stream to `cool` as they arrive.
 pub(crate) fn read_cooling(
     input: &mut impl RdbInput,
     ty: Type,
     limits: &EncodingLimits,
     cool: Option<&mut CoolNode<'_>>,
 ) -> Result<Value, RdbError> {
+    let mut bytes = 0;
+    let mut once_long = cool.map(|cool| {
+        move |node: ValueRef<'_>| {
+            bytes += node.estimated_bytes();
+            (bytes > LONG_VALUE_BYTES).then(|| cool(node))?
+        }
+    });
+    let cool = once_long.as_mut().map(|cool| cool as &mut CoolNode<'_>);
     match ty {
         Type::String => read_string(input),
         Type::List | Type::ListZiplist | Type::ListQuicklist | Type::ListQuicklist2 => {

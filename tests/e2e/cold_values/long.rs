@@ -14,8 +14,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::{MAXMEMORY, VALUE_BYTES, tier, tiered, value};
 
-/// The list and the stream each get five times [`MAXMEMORY`]. Buffers of fixed sizes take up to four times as much.
-const KEYS: usize = 2700;
+/// The list and the stream each get four times [`MAXMEMORY`].
+const KEYS: usize = 2100;
 
 /// Words in angle brackets are chosen at random: see [`expand`].
 const LIST_COMMANDS: &str = "RPUSH <l> <e> <e> <e> <e> <e> <e> <e> <e>;LPUSH <l> <e> <e> <e> <e> <e> <e>;RPUSHX <l> <e>;\
@@ -135,7 +135,7 @@ fn consume(client: &mut Client, keys: std::ops::Range<usize>) -> Result<()> {
 
 fn assert_memory_was_bounded(client: &mut Client) -> Result<()> {
     let peak = ask::number(client, "memory", "used_memory_peak")?;
-    ensure!(peak < 5 * MAXMEMORY, "{peak}");
+    ensure!(peak < 3 * MAXMEMORY, "{peak}");
     ensure!(ask::number(client, "stats", "evicted_keys")? == 0);
     Ok(())
 }

@@ -19,9 +19,11 @@ use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{Decoded, FileReader, Raw, RawBatch, RdbItem, References};
 use holdfast_replication_log::{MAX_OFFSET, ReplId, ReplicationLog};
 use holdfast_storage::access::AccessPolicy;
+use holdfast_storage::cold::ColdValue;
 use holdfast_storage::data::NewValue;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Keyspace, Locked};
+use holdfast_storage::value::ValueRef;
 use parking_lot::Mutex;
 
 use super::insert::{Inserter, Key, LoadCounts, LoadFailure, LockMode};
@@ -92,13 +94,18 @@ impl LoadOptions {
         }
     }
 
+    fn node_cooler(&self) -> Option<impl FnMut(ValueRef<'_>) -> Option<ColdValue> + use<>> {
+        let mut cooler = self.cooler.clone().filter(LoadCooler::has_disk)?;
+        Some(move |node: ValueRef<'_>| cooler.cool(b"", node))
+    }
+
     fn open<R: Read>(&self, reader: R) -> Result<FileReader<R>, LoadError> {
         let references = self.base_of.clone().map_or(References::Refuse, |engine| {
             References::Follow(Box::new(move |list| engine.cold.tier.adopt(list)))
         });
         let mut file = FileReader::new(reader, &self.limits, self.check)?.with_references(references);
-        if let Some(mut cooler) = self.cooler.clone().filter(LoadCooler::has_disk) {
-            file.cool_nodes_with(move |node| cooler.cool(b"", node));
+        if let Some(cool) = self.node_cooler() {
+            file.cool_nodes_with(cool);
         }
         Ok(file)
     }
@@ -364,20 +371,25 @@ impl Shared<'_> {
 
     fn take(&self, batch: &RawBatch, inserter: &mut Inserter<'_, '_>, effects: &mut Effects) {
         inserter.logs = self.logs.load(Ordering::Acquire);
-        let done = batch.decode(&self.options.limits, |key, raw| {
-            let key = Key {
-                name: key,
-                db: raw.db,
-                expire_at_ms: raw.expire_at_ms,
-                idle_s: raw.idle_s,
-                freq: raw.freq,
-            };
-            let value = raw.value.map(|value| match value {
-                Decoded::Text(text) => NewValue::Text(text),
-                Decoded::Value(value) => NewValue::Value(value),
-            });
-            inserter.insert(LockMode::Free, effects, raw.offset, &key, value)
-        });
+        let mut cool = self.options.node_cooler();
+        let done = batch.decode(
+            &self.options.limits,
+            cool.as_mut().map(|cool| cool as _),
+            |key, raw| {
+                let key = Key {
+                    name: key,
+                    db: raw.db,
+                    expire_at_ms: raw.expire_at_ms,
+                    idle_s: raw.idle_s,
+                    freq: raw.freq,
+                };
+                let value = raw.value.map(|value| match value {
+                    Decoded::Text(text) => NewValue::Text(text),
+                    Decoded::Value(value) => NewValue::Value(value),
+                });
+                inserter.insert(LockMode::Free, effects, raw.offset, &key, value)
+            },
+        );
         if let Err(failure) = done {
             self.fail(failure);
         }

@@ -3,6 +3,7 @@
 
 use std::io::Read;
 
+use holdfast_storage::cold::CoolNode;
 use holdfast_storage::value::Value;
 
 use super::read::{FileError, FileReader, ItemHead, KeyHead, RdbItem};
@@ -10,7 +11,7 @@ use crate::error::RdbError;
 use crate::read;
 use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
-use crate::value::{EncodingLimits, read_value};
+use crate::value::{EncodingLimits, read_cooling};
 
 /// A key is added to a batch only if the key and its value fit in this many bytes. A larger value is decoded
 /// immediately, so that large values cannot pile up in memory.
@@ -94,12 +95,14 @@ impl RawBatch {
     }
 
     /// Decodes the keys in order and passes them to `each`, which can stop the iteration by returning an error.
+    /// `cool` gets the nodes of long lists and streams, which compression may have made small enough for a batch.
     ///
     /// # Errors
     /// Returns a decoding error with its file offset, or the error from `each`.
     pub fn decode<E: From<FileError>>(
         &self,
         limits: &EncodingLimits,
+        mut cool: Option<&mut CoolNode<'_>>,
         mut each: impl FnMut(&[u8], RawValue<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut key, mut begin) = (Vec::new(), 0);
@@ -109,7 +112,7 @@ impl RawBatch {
             let mut rest = bytes;
             let named = read::string_into(&mut rest, &mut key);
             let is_named = named.is_ok();
-            let value = named.and_then(|()| decode(&mut rest, record, limits));
+            let value = named.and_then(|()| decode(&mut rest, record, limits, cool.as_deref_mut()));
             let value = value.map_err(|error| FileError::Damaged {
                 offset: record.offset + (bytes.len() - rest.len()) as u64,
                 key: is_named.then(|| key.clone()),
@@ -140,13 +143,14 @@ fn decode<'b>(
     rest: &mut &'b [u8],
     record: &RawRecord,
     limits: &EncodingLimits,
+    cool: Option<&mut CoolNode<'_>>,
 ) -> Result<Option<Decoded<'b>>, RdbError> {
     if record.head.ty == Type::String
         && let Some(text) = read::short_text(rest)
     {
         return Ok(Some(Decoded::Text(text)));
     }
-    match read_value(rest, record.head.ty, limits) {
+    match read_cooling(rest, record.head.ty, limits, cool) {
         Ok(value) => Ok(Some(Decoded::Value(value))),
         Err(RdbError::Empty) => Ok(None),
         Err(error) => Err(error),

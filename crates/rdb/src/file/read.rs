@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use holdfast_storage::cold::{ColdValue, LONG_VALUE_BYTES};
+use holdfast_storage::cold::ColdValue;
 use holdfast_storage::user_data;
 use holdfast_storage::value::{Value, ValueRef};
 
@@ -429,14 +429,8 @@ impl KeyHead {
         limits: &EncodingLimits,
         cooler: Option<&mut NodeCooler>,
     ) -> Result<RdbRecord, ItemFailure> {
-        let (key, mut bytes) = (read::string(input)?, 0);
-        let mut cool = cooler.map(|NodeCooler(cool)| {
-            move |node: ValueRef<'_>| {
-                bytes += node.estimated_bytes();
-                (bytes > LONG_VALUE_BYTES).then(|| cool(node))?
-            }
-        });
-        let value = match read_cooling(input, self.ty, limits, cool.as_mut().map(|cool| cool as _)) {
+        let key = read::string(input)?;
+        let value = match read_cooling(input, self.ty, limits, cooler.map(|NodeCooler(cool)| cool as _)) {
             Ok(value) => Some(value),
             Err(RdbError::Empty) => None,
             Err(error) => return Err(ItemFailure::Damaged(Some(key), error)),

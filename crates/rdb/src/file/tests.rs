@@ -220,7 +220,7 @@ fn read_raw(bytes: &[u8]) -> Result<Vec<String>, String> {
         }
     };
     batch
-        .decode(&EncodingLimits::default(), |key, raw| {
+        .decode(&EncodingLimits::default(), None, |key, raw| {
             let value = raw.value.map(|value| match value {
                 Decoded::Text(text) => Value::Str(text.into()),
                 Decoded::Value(value) => value,

@@ -87,7 +87,7 @@ fn read_raw(file: &[u8], check: bool) -> Result<Vec<String>, FileError> {
             Err(error) => break Err(error),
         }
     };
-    batch.decode(&EncodingLimits::default(), |key, raw| {
+    batch.decode(&EncodingLimits::default(), None, |key, raw| {
         let value = raw.value.map(|value| match value {
             Decoded::Text(text) => shown(key, Value::RawStr(text.into())),
             Decoded::Value(value) => shown(key, value),
