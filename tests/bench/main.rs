@@ -1,6 +1,7 @@
 //! The benchmarks, with a module per subcommand. docs/reference/benchmarks.md has their results.
 
 mod cache;
+mod cold_values;
 mod compare;
 mod forwarding;
 mod instructions;
@@ -23,6 +24,7 @@ use holdfast_tests::server::tool;
 #[command(name = "bench")]
 enum Benchmark {
     Cache(cache::Arguments),
+    ColdValues(cold_values::Arguments),
     Compare(compare::Arguments),
     Forwarding(forwarding::Arguments),
     Instructions(instructions::Arguments),
@@ -69,6 +71,7 @@ impl Scope {
 fn main() -> Result<()> {
     match Benchmark::parse() {
         Benchmark::Cache(arguments) => cache::main(&arguments),
+        Benchmark::ColdValues(arguments) => cold_values::main(&arguments),
         Benchmark::Compare(arguments) => compare::main(&arguments),
         Benchmark::Forwarding(arguments) => forwarding::main(&arguments),
         Benchmark::Instructions(arguments) => instructions::main(&arguments),

@@ -15,7 +15,7 @@ pub enum Role {
     Redis8,
     /// Valkey 9.1.
     Valkey9,
-    /// Kvrocks 2.14. Only the search benchmark uses it.
+    /// Kvrocks 2.14. Only benchmarks use it.
     Kvrocks,
 }
 
