@@ -16,6 +16,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("replication-log", &["resp"]),
     ("scripting", &["resp"]),
     ("cluster-state", &[]),
+    ("cluster-transactions", &[]),
     (
         "cluster-consensus",
         &["base-notify", "base-threads", "cluster-state"],
