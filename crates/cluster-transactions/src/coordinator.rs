@@ -64,6 +64,8 @@ struct Decision {
     repeat_ticks: u64,
     /// The request's deadline and replies. `None` after the answer, and for a decision of an earlier term.
     answer: Option<(u64, Replies)>,
+    /// The tick from which a confirmation without a reply counts. The first such confirmation sets it.
+    give_up_ticks: Option<u64>,
 }
 
 /// A message is first repeated after this many ticks, so that at least one whole tick has passed.
@@ -90,6 +92,7 @@ impl Coordinator {
             is_logged: true,
             repeat_ticks: REPEAT_AFTER_TICKS,
             answer: None,
+            give_up_ticks: None,
         };
         decision.announce(id, out);
         self.decisions.insert(id, decision);
@@ -212,6 +215,15 @@ impl Coordinator {
         let Some(decision) = self.decisions.get_mut(&id) else {
             return;
         };
+        // The confirmation of a repeated COMMIT has no reply, and may overtake the one that has it.
+        if reply.is_none() && decision.answer.is_some() {
+            let give_up_ticks = decision
+                .give_up_ticks
+                .get_or_insert(self.now_ticks + REPEAT_AFTER_TICKS);
+            if self.now_ticks < *give_up_ticks {
+                return;
+            }
+        }
         if let (Some((_, replies)), Some(reply)) = (&mut decision.answer, reply) {
             replies.insert(from, reply);
         }
@@ -302,6 +314,7 @@ impl Coordinator {
                     is_logged: false,
                     repeat_ticks: self.now_ticks + REPEAT_AFTER_TICKS,
                     answer: Some((request.deadline_ticks, Replies::new())),
+                    give_up_ticks: None,
                 };
                 if seeded_bug!(CommitPrecedesOwnPart) {
                     decision.announce(id, out);

@@ -29,6 +29,16 @@ type Checked<T = ()> = Result<T, String>;
 const DEFAULT_SEEDS: u64 = 300;
 /// The number of seeds within which a seeded bug must be found.
 const SEEDS_PER_BUG: u64 = 3000;
+/// Seeds that find the rare bugs. They are tried first, only to save time. The test prints the current ones.
+const KNOWN_SEEDS: &[(Bug, u64)] = &[
+    (Bug::VerdictIsNotLogged, 727),
+    (Bug::DrainedSkipsGate, 277),
+    (Bug::ReplySkipsLease, 417),
+    (Bug::AbortSkipsLease, 756),
+    (Bug::ConfirmSkipsLease, 697),
+    (Bug::AnswerSkipsLease, 509),
+    (Bug::RecordOmitsSharedHolds, 252),
+];
 
 #[test]
 fn transactions_survive_random_faults() {
@@ -58,7 +68,12 @@ fn every_seeded_bug_is_found() {
     let mut missed = Vec::new();
     for &bug in Bug::ALL {
         let fails = |seed| Some((seed, bug.during(|| story::run(seed, false)).err()?));
-        match (0..SEEDS_PER_BUG).find_map(fails) {
+        let known = KNOWN_SEEDS.iter().filter(|(known, _)| *known == bug);
+        match known
+            .map(|&(_, seed)| seed)
+            .chain(0..SEEDS_PER_BUG)
+            .find_map(fails)
+        {
             Some((seed, violation)) => {
                 println!("{bug:?}: seed {seed}: {violation}");
                 assert_eq!(
