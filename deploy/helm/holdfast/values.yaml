@@ -63,6 +63,8 @@ coldValues:
   compression: false
   # Move rarely used values to the data volume when memory is short. Raise persistence.size to match.
   disk: false
+  # With disk, let the append-only file refer to those values, so that rewrites and restarts are fast.
+  durable: false
 
 persistence:
   size: 8Gi

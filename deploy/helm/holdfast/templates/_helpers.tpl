@@ -63,6 +63,9 @@ value-compression yes
 {{- end }}
 {{- if .Values.coldValues.disk }}
 tier-dir /data/tier
+{{- if .Values.coldValues.durable }}
+tier-durable yes
+{{- end }}
 {{- end }}
 admin-port 9121
 admin-bind * -::*
