@@ -14,8 +14,8 @@ use crate::error::{Result, failed};
 use crate::link::{ServerLink, bytes, elements};
 
 /// Maximum size of a collection that is sent in a single RESTORE. A larger collection is split into several commands,
-/// even if the target's own limit is higher.
-const MAX_COLLECTION_BYTES: usize = 64 << 20;
+/// even if the target's own limit is higher, so that a target with `tier-dir` need not hold it in memory.
+const MAX_COLLECTION_BYTES: usize = 8 << 20;
 /// Bytes reserved in each command for RESP headers and options, in addition to the key and value.
 const COMMAND_OVERHEAD_BYTES: usize = 4096;
 const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(200);
