@@ -107,7 +107,8 @@ fn a_replica_and_the_append_only_file_stay_within_maxmemory() -> Result<()> {
     let digest = ask::digest(client)?;
     primary.kill()?;
     let restarted = Server::start(Role::Subject, &options.dir(dir.path()))?;
-    wait_until_within_maxmemory(&mut restarted.connect()?)?;
+    let peak = ask::number(&mut restarted.connect()?, "memory", "used_memory_peak")?;
+    assert!(peak < 2 * MAXMEMORY, "{peak}");
     assert_eq!(ask::digest(&mut restarted.connect()?)?, digest);
     Ok(())
 }

@@ -31,7 +31,8 @@ impl Applier {
         upcoming: &[u8],
     ) -> Vec<Arc<dyn ColdRead>> {
         let (engine, db) = (self.w.engine_handle(), self.session.db);
-        while engine.must_wait_for_cooling(&mut self.w) && !self.must_stop_waiting() {
+        while self.must_wait_for_cooling() && !self.must_stop_waiting() {
+            engine.cold.wake_cooler();
             engine.cold.wait_for_room(STOP_CHECK_INTERVAL);
         }
         let keyspace = &engine.keyspace;
@@ -69,6 +70,14 @@ impl Applier {
             }
         }
         reads
+    }
+
+    /// Returns `true` if memory is full while values move to disk. An applier's own settings have no `maxmemory`.
+    fn must_wait_for_cooling(&self) -> bool {
+        let engine = &self.w.engine;
+        crate::memory::publish();
+        let maxmemory = engine.config.maxmemory();
+        maxmemory > 0 && engine.cold.can_make_room() && engine.is_over(maxmemory)
     }
 
     /// Returns `true`, after a pause, if a command that has failed with `error` must run again. It has changed nothing.

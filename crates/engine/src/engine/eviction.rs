@@ -78,16 +78,6 @@ impl Engine {
         !self.cold.can_make_room() && self.is_over(maxmemory)
     }
 
-    /// Returns `true` if memory is full while values move to disk. This also applies to replicas and loads.
-    pub(crate) fn must_wait_for_cooling(&self, w: &mut Worker) -> bool {
-        memory::publish();
-        let maxmemory = w.settings.maxmemory;
-        maxmemory > 0
-            && self.cold.can_make_room()
-            && !w.headroom.remains(maxmemory)
-            && self.measure_headroom(w) < 0
-    }
-
     /// Returns the bytes that count toward `maxmemory`.
     pub(crate) fn counted_bytes(&self) -> u64 {
         let pending_free_bytes = self.pending_free_bytes();
