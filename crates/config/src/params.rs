@@ -383,7 +383,7 @@ table! {
          of slots. `witness` votes without data, and automatic formation gives it none.").identity();
     CommandMemoryLimit, command_memory_limit: usize => Directive::new("command-memory-limit", size(0, SIZE_MAX), "0",
         "Maximum memory that one JSON, array, vector set or Bloom filter command may need, and that one key may \
-         take in search indexes. All running commands together take at most twice as much temporary memory. 0 means a \
+         take in search indexes. Also limits the cold values that one command loads. All running commands together take at most twice as much temporary memory. 0 means a \
          quarter of maxmemory or an eighth of the container's memory, from 16 MiB to 512 MiB.");
     CommandlogLargeReplyMaxLen, commandlog_large_reply_max_len: usize =>
         Directive::new("commandlog-large-reply-max-len", count(0, LONG_MAX), "128",

@@ -160,8 +160,8 @@ impl Tier {
             };
             disk.adopt(entry.id, open).map_err(|error| {
                 format!(
-                    "it needs the file {} in tier-dir: {error}. Set tier-dir as it was when the file was written. If \
-                     that directory is lost, remove the append only file, and restore from a replica or a backup",
+                    "it needs the file {} in tier-dir: {error}. Set dir and tier-dir as they were when the file was written. If \
+                     tier-dir is lost, remove the append only file, and restore from a replica or a backup",
                     file_name(entry.id)
                 )
             })
