@@ -6,7 +6,7 @@ use super::group::MEMBERS;
 use super::random::Random;
 use super::world::{GROUPS, Node, World};
 
-/// The rate of each fault, as "once in so many" messages, jobs, records or steps. A rate of 0 disables the fault.
+/// The rate of each fault. A value of `n` affects one in `n` messages, jobs, records or steps. 0 disables the fault.
 #[derive(Default)]
 pub struct Faults {
     pub loss: u64,

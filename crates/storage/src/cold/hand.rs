@@ -61,9 +61,9 @@ pub struct Hand {
     db: u32,
     bucket: usize,
     positions: Vec<Pos>,
-    /// The long values that the hand has found. It visits their nodes before it goes on.
+    /// The long lists and streams whose nodes must be visited before the next key.
     long: Vec<LongValue>,
-    /// True if the turn ends after those values.
+    /// True if all tables have been visited, so that the turn ends when `long` is empty.
     is_ending: bool,
 }
 
@@ -85,8 +85,9 @@ pub struct HandStep<T> {
 }
 
 impl Hand {
-    /// Visits some keys of one shard, or some nodes of one value. Calls `encode` with each chosen value and its size in memory, which is at most
-    /// `max_bytes`. The caller must hold no lock, and must finish the step before any hand takes the next one.
+    /// Visits some keys of one shard, or some nodes of one value. Calls `encode` with each chosen value and its size in
+    /// memory, which is at most `max_bytes`. The caller must hold no lock, and must finish the step before any hand takes
+    /// the next one.
     pub fn step<T>(
         &mut self,
         keyspace: &Keyspace,
