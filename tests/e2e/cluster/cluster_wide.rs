@@ -427,3 +427,24 @@ fn a_change_is_in_effect_on_all_nodes_when_it_is_answered() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn concurrent_changes_of_one_user_are_all_kept() -> Result<()> {
+    let nodes = nodes::start(3, &[])?;
+    let mut clients = nodes.iter().map(Node::connect).collect::<Result<Vec<_>>>()?;
+    for round in 0..10 {
+        for (node, client) in clients.iter_mut().enumerate() {
+            client.send(&["ACL", "SETUSER", "ann", &format!("~own:{round}:{node}")])?;
+        }
+        for client in &mut clients {
+            assert_eq!(client.receive()?, Reply::ok());
+        }
+    }
+    everywhere(&nodes, &["ACL", "LIST"], |reply| {
+        let users = reply.elements().unwrap_or_default();
+        users
+            .iter()
+            .filter_map(|user| user.text())
+            .any(|rules| rules.matches("~own:").count() == 30)
+    })
+}

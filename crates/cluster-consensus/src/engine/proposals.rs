@@ -198,7 +198,10 @@ impl Proposals {
 impl ConsensusEngine {
     pub(super) fn propose(&mut self, token: Token, entry: ClusterEntry) {
         // Users and settings are exempt, because an administrator must be able to change them at any time.
-        let is_exempt = matches!(entry, ClusterEntry::Acl { .. } | ClusterEntry::Settings { .. });
+        let is_exempt = matches!(
+            entry,
+            ClusterEntry::Acl { .. } | ClusterEntry::Settings { .. } | ClusterEntry::Guarded { .. }
+        );
         let budget = self.state_budget();
         if !is_exempt && budget < MAX_STATE_BYTES && self.state.blob_bytes_after_growth(&entry) > Some(budget)
         {

@@ -81,7 +81,7 @@ impl ClusterState {
             } => self.patch_definition(index, *based_on, name, pieces),
             ClusterEntry::RaiseLevel { level } => Ok(self.raise_level(*level)),
             ClusterEntry::SetIntent(intent) => Ok(self.set_intent(intent)),
-            ClusterEntry::Guarded { revision, entry } if *revision == self.revision => {
+            ClusterEntry::Guarded { revision, entry } if *revision == self.revision_for(entry) => {
                 return self.apply(index, entry);
             }
             ClusterEntry::Guarded { .. } => Err(Rejected::StateChanged),

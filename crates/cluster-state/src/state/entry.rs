@@ -300,7 +300,7 @@ pub enum ClusterEntry {
     SetIntent(Intent),
     /// Applies an entry only to the state for which it was planned. Needs [`crate::Feature::Shape`].
     Guarded {
-        /// The [`super::ClusterState::revision`] that the proposer saw.
+        /// The result of [`super::ClusterState::revision_for`] that the proposer saw.
         revision: u64,
         /// An entry for which [`ClusterEntry::can_be_guarded`] holds.
         entry: Box<ClusterEntry>,
@@ -332,7 +332,22 @@ impl ClusterEntry {
         matches!(
             self,
             Self::SetIntent(_) | Self::SetReplica { .. } | Self::Detach { .. } | Self::MigrationBegin { .. }
+        ) || self.user().is_some()
+    }
+
+    /// Returns the name of the user that the entry changes, if any.
+    pub fn user(&self) -> Option<&[u8]> {
+        if let Self::Acl { user, .. } = self {
+            return Some(user);
+        }
+        matches!(
+            self,
+            Self::Settings {
+                default_user: Some(_),
+                ..
+            }
         )
+        .then_some(b"default")
     }
 
     /// Returns `true` if the entry changes Raft membership and so must be proposed as a configuration change.

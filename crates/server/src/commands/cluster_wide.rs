@@ -18,13 +18,18 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use holdfast_cluster_state::state::ClusterEntry;
+use holdfast_cluster::plane::PlaneError;
+use holdfast_cluster_state::Feature;
+use holdfast_cluster_state::state::{ClusterEntry, Rejected};
 use holdfast_engine::blocking;
 use holdfast_engine::worker::Source;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerError, ServerResult};
 use crate::server::Server;
+
+/// Maximum number of attempts to change a user that other nodes change at the same time.
+const MAX_ATTEMPTS: usize = 100;
 
 /// The reply to a successful cluster-wide change.
 #[derive(Debug)]
@@ -126,6 +131,38 @@ pub(super) async fn propose(server: &Arc<Server>, change: ClusterEntry) -> Resul
         .map_err(|error| error.to_string())?;
     follow(server).await;
     Ok(())
+}
+
+/// Commits the entry that `derive` computes from a user's current rules, and applies it on this node. Repeats that if
+/// another node changes the user first, because the entry would undo that change.
+///
+/// # Errors
+/// Fails if `derive` or the proposal fails.
+async fn propose_derived(
+    server: &Server,
+    derive: impl Fn() -> Result<ClusterEntry, PlaneError>,
+) -> Result<(), PlaneError> {
+    let Some(cluster) = server.cluster.get() else {
+        return Ok(());
+    };
+    for _ in 0..MAX_ATTEMPTS {
+        // The rules that `derive` reads must be at least as new as this view.
+        let view = cluster.view();
+        follow(server).await;
+        let mut entry = derive()?;
+        if entry.user().is_some() && view.state.supports(Feature::Shape) {
+            entry = ClusterEntry::Guarded {
+                revision: view.state.revision_for(&entry),
+                entry: Box::new(entry),
+            };
+        }
+        let outcome = cluster.plane().propose(entry).await.map(drop);
+        follow(server).await;
+        if outcome != Err(Rejected::StateChanged.into()) {
+            return outcome;
+        }
+    }
+    Err(PlaneError::TryAgain("Other nodes keep changing this user"))
 }
 
 /// Applies the latest cluster state, so that a committed change is in effect before the client gets its reply.

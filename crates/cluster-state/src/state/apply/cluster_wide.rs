@@ -51,6 +51,16 @@ impl ClusterState {
         (new > old).then(|| self.blob_bytes() + new - old)
     }
 
+    /// Returns the revision that [`ClusterEntry::Guarded`] must name for `entry`. For a change of a user, it is a hash of
+    /// that user's rules, so that other changes cause no conflict.
+    pub fn revision_for(&self, entry: &ClusterEntry) -> u64 {
+        entry.user().map_or(self.revision, |user| {
+            self.acl
+                .get(user)
+                .map_or(0, |rules| twox_hash::XxHash3_64::oneshot(rules))
+        })
+    }
+
     /// Returns the entry that makes `changes` to this state's definitions. An edit of one definition becomes a patch if
     /// the feature level allows it.
     pub fn definitions_entry(&self, changes: BTreeMap<Bytes, Option<Bytes>>) -> ClusterEntry {

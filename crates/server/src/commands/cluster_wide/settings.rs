@@ -12,7 +12,7 @@ use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_config::{Param, Scope, SetError};
 
-use super::{Answer, Outcome, follow, later, users};
+use super::{Answer, Outcome, later, propose_derived, users};
 use crate::commands::{Call, ServerError, ServerResult};
 use crate::reconfigure;
 use crate::server::Server;
@@ -55,12 +55,10 @@ async fn commit_and_set(
 ) -> Outcome {
     let password = local
         .iter()
-        .find(|(name, _)| Param::find(name) == Some(Param::Requirepass));
-    let default_user = password
+        .find(|(name, _)| Param::find(name) == Some(Param::Requirepass))
         .filter(|_| users::is_default_cluster_wide(server))
-        .map(|(_, password)| users::default_rules_with_password(server, password))
-        .transpose()?;
-    if !values.is_empty() || default_user.is_some() {
+        .map(|(_, password)| *password);
+    if !values.is_empty() || password.is_some() {
         // A committed entry cannot be taken back, so nothing after the commit may fail.
         if let Some((name, _)) = local
             .iter()
@@ -69,14 +67,18 @@ async fn commit_and_set(
             let reason = "set it in a separate command, because it can fail after cluster-wide directives have changed";
             return Err(SetError::failed(name, reason).to_string());
         }
-        commit(server, ClusterEntry::Settings { values, default_user }).await?;
+        commit(server, values, password).await?;
     }
     reconfigure::set(server, local, is_local_client, true).map_err(|error| error.to_string())?;
     Ok(Answer::Ok)
 }
 
-/// Commits the entry and applies it on this node.
-async fn commit(server: &Server, entry: ClusterEntry) -> Result<(), String> {
+/// Commits the values and the default user's new password, if any, and applies them on this node.
+async fn commit(
+    server: &Server,
+    values: BTreeMap<String, Bytes>,
+    password: Option<&[u8]>,
+) -> Result<(), String> {
     let Some(cluster) = server.cluster.get() else {
         return Ok(());
     };
@@ -87,7 +89,14 @@ async fn commit(server: &Server, entry: ClusterEntry) -> Result<(), String> {
             error => error.to_string(),
         });
     }
-    if let Err(error) = cluster.plane().propose(entry).await {
+    let derive = || {
+        let rules = password.map(|password| users::default_rules_with_password(server, password));
+        Ok(ClusterEntry::Settings {
+            values: values.clone(),
+            default_user: rules.transpose()?,
+        })
+    };
+    if let Err(error) = propose_derived(server, derive).await {
         return Err(match error {
             PlaneError::Unknown(_) => format!(
                 "{error}. The cluster-wide directives may still change, all together. The others are unchanged. \
@@ -96,6 +105,5 @@ async fn commit(server: &Server, entry: ClusterEntry) -> Result<(), String> {
             error => error.to_string(),
         });
     }
-    follow(server).await;
     Ok(())
 }

@@ -6,24 +6,21 @@
 use std::sync::Arc;
 
 use holdfast_acl::{Account, User};
+use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::acl::{self, defaults};
 
-use super::{Answer, Outcome, later, propose};
+use super::{Answer, Outcome, later, propose, propose_derived};
 use crate::commands::{Call, ServerResult};
 use crate::server::Server;
 
 pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec<u8>>) -> ServerResult {
     let (server, name) = (Arc::clone(call.server), name.to_vec());
     later(call, async move {
-        let words = rules.iter().map(Vec::as_slice);
-        let user = server
-            .engine
-            .acl
-            .users
-            .after(&name, words, &defaults(&server.engine.config));
-        let user = user.map_err(|error| format!("ERR {error}"))?;
-        propose(&server, put(&name, &user)).await?;
+        let derive = || Ok(put(&name, &user_after(&server, &name, &rules)?));
+        propose_derived(&server, derive)
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(Answer::Ok)
     })
 }
@@ -83,18 +80,24 @@ pub(crate) fn is_default_cluster_wide(server: &Server) -> bool {
 }
 
 /// Returns the rules that the `default` user has once `requirepass` is set to `password`.
-pub(super) fn default_rules_with_password(server: &Server, password: &[u8]) -> Result<bytes::Bytes, String> {
+pub(super) fn default_rules_with_password(
+    server: &Server,
+    password: &[u8],
+) -> Result<bytes::Bytes, PlaneError> {
     let rule = match password {
         [] => b"nopass".to_vec(),
         password => [b">", password].concat(),
     };
-    let rules = [&b"resetpass"[..], &rule];
-    let user = server
-        .engine
-        .acl
-        .users
-        .after(b"default", rules, &defaults(&server.engine.config));
-    Ok(user.map_err(|error| format!("ERR {error}"))?.text().into())
+    Ok(user_after(server, b"default", &[b"resetpass".to_vec(), rule])?
+        .text()
+        .into())
+}
+
+fn user_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<User, PlaneError> {
+    let (users, rules) = (&server.engine.acl.users, rules.iter().map(Vec::as_slice));
+    users
+        .after(name, rules, &defaults(&server.engine.config))
+        .map_err(|error| PlaneError::Failed(error.to_string()))
 }
 
 fn put(name: &[u8], user: &User) -> ClusterEntry {
