@@ -129,6 +129,9 @@ def start_cluster(start):
         wanted = ["cluster_state:ok", f"cluster_known_nodes:{count}", f"cluster_raft_voters:{voters}"]
         is_formed = lambda node: all(line.encode() in node("CLUSTER", "INFO") for line in wanted)
         common.wait_until("the cluster is formed", lambda: all(map(is_formed, nodes)))
+        # A later entry shows that the change of voters is complete, so that any one node may fail.
+        nodes[0]("ACL", "SETUSER", "barrier")
+        nodes[0]("ACL", "DELUSER", "barrier")
         for number, node in enumerate(nodes[primaries:]):
             node("CLUSTER", "REPLICATE", nodes[number % primaries].id)
         return nodes

@@ -253,7 +253,13 @@ impl ConsensusEngine {
                 self.apply(&entry);
             }
         }
+        let end = self.raft.raft.raft_log.last_index();
         self.raft.advance_apply_to(last);
+        // A leader may have appended the entry that leaves joint consensus. The `raft` crate would send it only after
+        // the next heartbeat, and until then the cluster also needs a majority of the former voters.
+        if self.raft.raft.raft_log.last_index() > end {
+            self.raft.raft.bcast_append();
+        }
     }
 
     fn apply(&mut self, entry: &RaftEntry) {
