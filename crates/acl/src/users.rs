@@ -57,6 +57,7 @@ pub struct Account {
     name: Box<[u8]>,
     user: RwLock<Arc<User>>,
     version: AtomicU64,
+    login_version: AtomicU64,
     unrestricted: AtomicBool,
     gone: AtomicBool,
 }
@@ -69,6 +70,7 @@ impl Account {
             unrestricted: AtomicBool::new(user.is_unrestricted(defaults)),
             user: RwLock::new(Arc::new(user)),
             version: AtomicU64::new(0),
+            login_version: AtomicU64::new(0),
             gone: AtomicBool::new(false),
         })
     }
@@ -94,9 +96,22 @@ impl Account {
         self.gone.load(Ordering::SeqCst)
     }
 
+    /// Returns a number that rises when the user is enabled, disabled, removed or given other passwords. Read it before
+    /// checking a password.
+    pub fn login_version(&self) -> u64 {
+        self.login_version.load(Ordering::Acquire)
+    }
+
     fn replace(&self, user: User, defaults: &Defaults<'_>) {
         let unrestricted = user.is_unrestricted(defaults);
-        *self.user.write() = Arc::new(user);
+        let user = Arc::new(user);
+        let old = std::mem::replace(&mut *self.user.write(), Arc::clone(&user));
+        if old.is_enabled() != user.is_enabled()
+            || old.passwords() != user.passwords()
+            || old.needs_no_password() != user.needs_no_password()
+        {
+            self.login_version.fetch_add(1, Ordering::Release);
+        }
         self.version.fetch_add(1, Ordering::Release);
         self.unrestricted.store(unrestricted, Ordering::Release);
     }

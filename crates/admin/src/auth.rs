@@ -33,6 +33,7 @@ pub struct HttpUser {
 struct ConsoleSession {
     account: Arc<Account>,
     user_at_login: Arc<User>,
+    login_version: u64,
     /// Monotonic time at which the session ends.
     expires_ms: i64,
 }
@@ -40,12 +41,7 @@ struct ConsoleSession {
 impl ConsoleSession {
     /// Returns `false` if the session has expired, or the user was deleted, disabled or given other passwords.
     fn is_valid(&self, now_ms: i64) -> bool {
-        let user = self.account.user();
-        now_ms < self.expires_ms
-            && !self.account.is_gone()
-            && user.is_enabled()
-            && user.passwords() == self.user_at_login.passwords()
-            && user.needs_no_password() == self.user_at_login.needs_no_password()
+        now_ms < self.expires_ms && self.account.login_version() == self.login_version
     }
 }
 
@@ -159,11 +155,12 @@ impl HttpAuth {
         }
         let name = if name.is_empty() { b"default" } else { name };
         if let Some(account) = self.engine.acl.users.get(name) {
-            let user_at_login = account.user();
+            let (login_version, user_at_login) = (account.login_version(), account.user());
             if user_at_login.accepts(password) {
                 return Ok(ConsoleSession {
                     account,
                     user_at_login,
+                    login_version,
                     expires_ms: now_ms + SESSION_LIFETIME_MS,
                 });
             }

@@ -72,6 +72,8 @@ fn sessions_end() -> Result<()> {
         admin.run("ACL SETUSER ann reset on >secret")?;
         let cookie = log_in(&admin)?;
         admin.run(&format!("ACL {change}"))?;
+        // Undoing the change must not bring the session back.
+        admin.run("ACL SETUSER ann reset on >secret")?;
         assert_eq!(status(&cookie)?, expected, "{change}");
     }
     let cookies = (0..40).map(|_| log_in(&admin)).collect::<Result<Vec<_>>>()?;
