@@ -145,15 +145,15 @@ impl HttpAuth {
 
     fn check_password(&self, peer: HttpPeer, name: &[u8], password: &[u8]) -> HttpResult<ConsoleSession> {
         let now_ms = self.engine.steady_ms();
+        let name = if name.is_empty() { b"default" } else { name };
         let mut limiter = self.limiter.lock();
-        if let Some(wait_ms) = limiter.wait_ms(peer.remote.ip(), now_ms) {
+        if let Some(wait_ms) = limiter.wait_ms(peer.remote.ip(), name, now_ms) {
             let message = format!(
                 "Too many failed logins. Try again in {} seconds.",
                 wait_ms / 1000 + 1
             );
             return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
-        let name = if name.is_empty() { b"default" } else { name };
         if let Some(account) = self.engine.acl.users.get(name) {
             let (login_version, user_at_login) = (account.login_version(), account.user());
             if user_at_login.accepts(password) {
@@ -165,7 +165,7 @@ impl HttpAuth {
                 });
             }
         }
-        limiter.record_failure(peer.remote.ip(), now_ms);
+        limiter.record_failure(peer.remote.ip(), name, now_ms);
         self.count(Counters {
             auth_failures: 1,
             ..Counters::default()

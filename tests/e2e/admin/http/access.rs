@@ -99,6 +99,16 @@ fn password_guessing_is_limited_and_logged() -> Result<()> {
     for _ in 0..10 {
         assert_eq!(admin.get("/metrics", &[&basic("mallory:guess")])?.status, 401);
     }
+    assert_eq!(admin.get("/metrics", &[&basic("mallory:guess")])?.status, 429);
+    assert_eq!(admin.get("/metrics", &[&basic("default:a:b")])?.status, 200);
+    for user in 10..100 {
+        assert_eq!(
+            admin
+                .get("/metrics", &[&basic(&format!("mallory{user}:guess"))])?
+                .status,
+            401
+        );
+    }
     assert_eq!(admin.get("/metrics", &[&basic("default:a:b")])?.status, 429);
     assert_contains(&admin.replies(&[&cookie], json!([["ACL", "LOG"]]))?, "mallory");
     Ok(())
