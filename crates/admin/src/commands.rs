@@ -1,5 +1,6 @@
 //! `POST /api/commands`: runs a batch of commands on an ordinary client connection.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use holdfast_engine::registry::Registry;
 use holdfast_resp::{OwnedFrame, encode_command};
 use hyper::StatusCode;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,6 +26,7 @@ use crate::reply_json::{self, MAX_JSON_BYTES};
 /// Maximum number of concurrent batches. A batch counts while its request is read, while it runs, and while its
 /// response is sent.
 pub const MAX_RUNNING_BATCHES: usize = 16;
+const MAX_RUNNING_BATCHES_PER_USER: usize = MAX_RUNNING_BATCHES / 2;
 const MAX_COMMANDS: usize = 1000;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// Maximum time that a batch waits in the queue before it starts.
@@ -35,6 +38,7 @@ pub struct BatchRunner {
     backend: Arc<dyn AdminBackend>,
     has_standalone_port: bool,
     permits: Arc<Semaphore>,
+    permits_by_user: Mutex<HashMap<Box<[u8]>, Arc<Semaphore>>>,
 }
 
 #[derive(Deserialize)]
@@ -75,7 +79,7 @@ struct EncodedBatch {
 /// therefore cannot make responses pile up in memory.
 struct BatchResponse {
     json: Vec<u8>,
-    _permit: OwnedSemaphorePermit,
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
 impl AsRef<[u8]> for BatchResponse {
@@ -90,12 +94,13 @@ impl BatchRunner {
             backend,
             has_standalone_port,
             permits: Arc::new(Semaphore::new(MAX_RUNNING_BATCHES)),
+            permits_by_user: Mutex::default(),
         }
     }
 
     /// Runs the batch in `body` as `account`, and responds with the replies.
     pub async fn serve(&self, body: Incoming, peer: HttpPeer, account: Arc<Account>) -> HttpResult {
-        let Ok(Ok(_permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await else {
+        let Ok(Some(_permits)) = timeout(QUEUE_TIMEOUT, self.admit(account.name())).await else {
             return Err(HttpError::unavailable(
                 "Too many console commands are running. Try again later.",
             ));
@@ -127,7 +132,21 @@ impl BatchRunner {
             );
             HttpError::new(StatusCode::GATEWAY_TIMEOUT, message)
         })??;
-        Ok(respond(JSON, Bytes::from_owner(BatchResponse { json, _permit })))
+        Ok(respond(JSON, Bytes::from_owner(BatchResponse { json, _permits })))
+    }
+
+    /// Waits until both the user's limit and the total limit allow another batch.
+    async fn admit(&self, user: &[u8]) -> Option<[OwnedSemaphorePermit; 2]> {
+        let own = {
+            let mut by_user = self.permits_by_user.lock();
+            by_user.retain(|_, permits| Arc::strong_count(permits) > 1);
+            let unused = || Arc::new(Semaphore::new(MAX_RUNNING_BATCHES_PER_USER));
+            Arc::clone(by_user.entry(user.into()).or_insert_with(unused))
+        };
+        Some([
+            own.acquire_owned().await.ok()?,
+            Arc::clone(&self.permits).acquire_owned().await.ok()?,
+        ])
     }
 }
 

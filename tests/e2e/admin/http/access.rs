@@ -1,5 +1,7 @@
 //! Tests access to the admin port: logins, sessions, TLS, cross-site requests, and requests from other machines.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -111,6 +113,24 @@ fn password_guessing_is_limited_and_logged() -> Result<()> {
     }
     assert_eq!(admin.get("/metrics", &[&basic("default:a:b")])?.status, 429);
     assert_contains(&admin.replies(&[&cookie], json!([["ACL", "LOG"]]))?, "mallory");
+    Ok(())
+}
+
+#[test]
+fn one_user_cannot_occupy_the_console() -> Result<()> {
+    let admin = AdminFixture::start(Options::new())?;
+    admin.run("ACL SETUSER ann on >secret")?;
+    let head = format!(
+        "POST /api/commands HTTP/1.1\r\nHost: localhost\r\n{API_HEADER}\r\n{}\r\nContent-Length: 9\r\n\r\n",
+        log_in(&admin)?
+    );
+    let mut stalled = Vec::new();
+    for _ in 0..20 {
+        let mut connection = TcpStream::connect(("127.0.0.1", admin.port))?;
+        connection.write_all(head.as_bytes())?;
+        stalled.push(connection);
+    }
+    assert_eq!(admin.replies(&[], json!([["DBSIZE"]]))?, json!([0]));
     Ok(())
 }
 
