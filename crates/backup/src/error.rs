@@ -74,3 +74,7 @@ mod tests {
         assert!(matches!(BackupError::from(plain), BackupError::Failed(_)));
     }
 }
+
+/// The reason why a tool that has keys refuses a plain file.
+pub const NOT_ENCRYPTED: &str =
+    "it is not encrypted, so it may be forged. If encryption was off at that time, add --allow-unencrypted";

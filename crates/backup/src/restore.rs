@@ -289,7 +289,7 @@ impl Content<'_> {
         let (mut done, mut progress, mut definitions) = (0, ProgressLine::new(), Definitions::default());
         let total = self.manifest.keys();
         for file in &self.manifest.files {
-            let read = self.source.folder(&self.manifest).read(file, |content| {
+            let read = self.source.folder(&self.manifest)?.read(file, |content| {
                 // Every file has the same definitions.
                 definitions = decode(content, &file.slot_set(), |record| {
                     done += 1;

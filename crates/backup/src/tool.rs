@@ -17,7 +17,7 @@ use holdfast_persistence_files::encryption::KeyRing;
 
 use crate::archive::segment::{SegmentHeader, StoredSegment};
 use crate::catalog::BackupManifest;
-use crate::error::{Result, failed};
+use crate::error::{NOT_ENCRYPTED, Result, failed};
 use crate::file::BackupFolder;
 use crate::progress::JobControl;
 use crate::restore::RestoreTool;
@@ -73,12 +73,16 @@ pub(crate) struct SourceOptions {
     /// The encryption-key-file, if the backup is encrypted.
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// With --key-file, also read files that are not encrypted. Anyone who can write to the store could have made them.
+    #[arg(long, requires = "key_file")]
+    allow_unencrypted: bool,
 }
 
 /// A store that a tool reads, with the keys to decrypt it.
 pub(crate) struct Source {
     pub store: Box<dyn BackupStore>,
     keys: Option<KeyRing>,
+    requires_encryption: bool,
     control: JobControl,
 }
 
@@ -92,21 +96,25 @@ impl Source {
                 .map(KeyRing::load)
                 .transpose()
                 .map_err(failed)?,
+            requires_encryption: options.key_file.is_some() && !options.allow_unencrypted,
             control: JobControl::default(),
         })
     }
 
-    pub fn folder<'a>(&'a self, manifest: &'a BackupManifest) -> BackupFolder<'a> {
-        BackupFolder {
+    pub fn folder<'a>(&'a self, manifest: &'a BackupManifest) -> Result<BackupFolder<'a>> {
+        if self.requires_encryption && manifest.files.iter().any(|file| file.encryption_key_id.is_none()) {
+            return Err(failed(NOT_ENCRYPTED).about(format!("backup {}", manifest.name)));
+        }
+        Ok(BackupFolder {
             store: &*self.store,
             name: &manifest.name,
             keys: self.keys.as_ref(),
             control: &self.control,
-        }
+        })
     }
 
     pub fn read_segment(&self, segment: &StoredSegment) -> Result<(SegmentHeader, Bytes)> {
-        segment.read(&*self.store, self.keys.as_ref())
+        segment.read(&*self.store, self.keys.as_ref(), self.requires_encryption)
     }
 }
 

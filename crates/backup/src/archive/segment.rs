@@ -14,7 +14,7 @@ use bytes::Bytes;
 use holdfast_persistence_files::encryption::{AllowedEnd, DecryptReader, EncryptWriter, KeyRing};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Result, failed};
+use crate::error::{NOT_ENCRYPTED, Result, failed};
 use crate::store::BackupStore;
 
 /// Segments are listed and kept this much longer than needed, because the clocks of the nodes differ.
@@ -162,10 +162,15 @@ impl Segment {
 
 impl StoredSegment {
     /// Returns the header and the bytes of the log, after it has checked them.
-    pub fn read(&self, store: &dyn BackupStore, keys: Option<&KeyRing>) -> Result<(SegmentHeader, Bytes)> {
+    pub fn read(
+        &self,
+        store: &dyn BackupStore,
+        keys: Option<&KeyRing>,
+        requires_encryption: bool,
+    ) -> Result<(SegmentHeader, Bytes)> {
         let (folder, file, mut stored) = (folder(self.name.end_ms), self.name.file(), Vec::new());
         store.read(&folder, &file, self.bytes)?.read_to_end(&mut stored)?;
-        self.decode(&stored, keys)
+        self.decode(&stored, keys, requires_encryption)
             .map_err(|error| error.about(format!("{folder}/{file} cannot be read")))
     }
 
@@ -180,8 +185,14 @@ impl StoredSegment {
         Ok(plain)
     }
 
-    fn decode(&self, stored: &[u8], keys: Option<&KeyRing>) -> Result<(SegmentHeader, Bytes)> {
+    fn decode(
+        &self,
+        stored: &[u8],
+        keys: Option<&KeyRing>,
+        requires_encryption: bool,
+    ) -> Result<(SegmentHeader, Bytes)> {
         let plain = Bytes::from(match (stored.starts_with(&ZSTD_MAGIC), keys) {
+            (true, _) if requires_encryption => return Err(failed(NOT_ENCRYPTED)),
             (true, _) => self.decompress(stored)?,
             (false, Some(keys)) => {
                 self.decompress(DecryptReader::new(stored, keys, AllowedEnd::Marked).map_err(failed)?)?

@@ -52,7 +52,7 @@ impl RebuiltShard {
                 ..LoadOptions::new(&engine)
             };
             let progress = LoadProgress::new(engine.now_ms(), file.bytes);
-            source.folder(manifest).read(file, |content| {
+            source.folder(manifest)?.read(file, |content| {
                 let loaded = load_stream(content, &engine.keyspace, &options, &progress).map_err(failed)?;
                 base_definitions = Some(Definitions {
                     libraries: loaded.functions.into_iter().map(Into::into).collect(),

@@ -278,3 +278,24 @@ fn a_detached_replica_does_not_take_over_the_archive() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn a_tool_with_keys_refuses_unencrypted_files() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let key_file = format!("{path}/keys");
+    std::fs::write(&key_file, format!("one {}\n", "ab".repeat(32)))?;
+    let (source, target) = (start_archiving(&archiving(&path))?, start(&[])?);
+    run(&source, &["SET a 1"])?;
+    back_up(&source)?;
+    run(&source, &["FLUSHALL"])?;
+    archived(&[&source])?;
+    let (strict, lenient) = (
+        ["--key-file", &key_file],
+        ["--key-file", &key_file, "--allow-unencrypted"],
+    );
+    for outcome in [restore(&path, &target, &strict), find(&path, &strict).map(drop)] {
+        assert!(format!("{outcome:?}").contains("may be forged"), "{outcome:?}");
+    }
+    find(&path, &lenient)?;
+    restore(&path, &target, &lenient)
+}
