@@ -274,7 +274,7 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
     let (mut empty, mut with_keys) = (0, 0);
     let (mut obsolete, mut first_by_day) = (Vec::new(), BTreeMap::new());
     let mut gap_backups = Vec::new();
-    let (mut times, mut are_all_read) = (BTreeMap::new(), true);
+    let (mut times, mut may_prune_log) = (BTreeMap::new(), true);
     for name in names(store)?.into_iter().filter(|name| *name <= latest.name) {
         let is_obsolete = match BackupManifest::read(store, &name) {
             Ok(Some(manifest)) if manifest.ends_gap => {
@@ -300,7 +300,11 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
             Ok(None) => name < abandoned,
             Err(error) => {
                 tracing::warn!(%error, "Keeping a backup whose manifest cannot be read");
-                are_all_read = false;
+                // Its log is not needed if the backup would be obsolete anyway.
+                let newer_days = first_by_day
+                    .keys()
+                    .filter(|day: &&String| day[..] > name[..DATE_LEN]);
+                may_prune_log &= newer_days.count() as u64 >= keep;
                 false
             }
         };
@@ -314,7 +318,7 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
     }
     let oldest = times.values().find(|(_, has_keys)| *has_keys || with_keys < keep);
     // A manifest may be unreadable only for a moment, and its log must then stay.
-    let Some(&(time, _)) = oldest.filter(|_| are_all_read && with_keys.max(empty) >= keep) else {
+    let Some(&(time, _)) = oldest.filter(|_| may_prune_log && with_keys.max(empty) >= keep) else {
         return Ok(());
     };
     for (name, _) in gap_backups.iter().filter(|(_, taken)| *taken < time) {

@@ -233,7 +233,12 @@ fn only_regular_backups_delete_old_backups_and_their_log() -> Result<()> {
     let source = start_archiving(&options)?;
     assert_eq!(count_backups(&path)?, 5);
     run(&source, &["SET key 1"])?;
+    // A damaged manifest of an obsolete backup must not keep the log.
+    let damaged = dir.path().join("20191231-000000.000-0000");
+    std::fs::create_dir(&damaged)?;
+    std::fs::write(damaged.join("manifest.json"), "{")?;
     back_up(&source)?;
+    std::fs::remove_dir_all(damaged)?;
     assert_eq!(
         (count_backups(&path)?, logs[0].exists(), logs[1].exists()),
         (5, false, true)
