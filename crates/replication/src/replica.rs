@@ -106,6 +106,8 @@ pub struct PrimaryLink {
     lacks_room: AtomicBool,
     /// True if a sentinel has contacted this server while the link was up.
     has_sentinel: AtomicBool,
+    /// See [`Self::failures`].
+    failures: Mutex<(u32, String)>,
 }
 
 impl PrimaryLink {
@@ -127,6 +129,7 @@ impl PrimaryLink {
             needs_full_sync: AtomicBool::new(false),
             lacks_room: AtomicBool::new(false),
             has_sentinel: AtomicBool::new(false),
+            failures: Mutex::default(),
         }
     }
 
@@ -175,6 +178,16 @@ impl PrimaryLink {
         self.needs_full_sync.load(Ordering::Acquire)
     }
 
+    /// Returns the number of connections that have failed since the link was last up, and the last error.
+    pub fn failures(&self) -> (u32, String) {
+        self.failures.lock().clone()
+    }
+
+    fn note_failure(&self, error: String) {
+        let mut failures = self.failures.lock();
+        *failures = (failures.0.saturating_add(1), error);
+    }
+
     /// Records that a sentinel is monitoring this replica. Does nothing while the link to the primary is down, because
     /// the replica's data may then still come from an earlier primary.
     pub fn note_sentinel(&self) {
@@ -194,6 +207,7 @@ impl PrimaryLink {
             (true, false) => self.down_since_ms.store(steady_ms, Ordering::Relaxed),
             (false, true) => {
                 self.down_since_ms.store(0, Ordering::Relaxed);
+                *self.failures.lock() = Default::default();
                 self.needs_full_sync.store(false, Ordering::Release);
             }
             (true, true) | (false, false) => {}

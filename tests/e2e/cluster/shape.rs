@@ -220,3 +220,19 @@ fn the_last_node_of_a_shard_is_drained_and_a_removed_primary_claims_no_slots() -
     wait_until("the outdated keys are saved", || Ok(copy.exists()))?;
     writes.verify(&fleet)
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_status_says_why_a_replica_cannot_sync() -> Result<()> {
+    let fleet = Fleet::start(1, &[("cluster-shards", "1")])?;
+    let replica = fleet.node_of(&fleet.wait_for_shape(1, 2)?["shards"][0]["replicas"][0])?;
+    let mut client = fleet::connect(fleet.server(replica)?.address())?;
+    client.command("CONFIG SET masterauth wrong")?;
+    client.command("CLIENT KILL TYPE master")?;
+    let status = fleet.wait_for_status("the sync fails", |status| {
+        status["blocked"].to_string().contains("cannot sync")
+    })?;
+    assert_eq!(status["state"], "blocked");
+    client.call(&["CONFIG", "SET", "masterauth", fleet::PASSWORD])?;
+    fleet.wait_for_shape(1, 2).map(drop)
+}

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster_shape::{Health, Plan, Step, StepAction, address, risks};
+use holdfast_cluster_shape::{Health, Plan, Step, StepAction, address, next_step, risks};
 use holdfast_cluster_state::state::{Node, Voting};
 use holdfast_cluster_state::{NodeGroupId, NodeId};
 use holdfast_engine::routing::endpoint;
@@ -57,9 +57,23 @@ impl Survey {
         let (mut plan, running) = (Plan::new(state, &self.facts), self.running());
         plan.steps.splice(..0, first);
         let trouble = self.reports.values().find_map(|report| report.trouble.clone());
+        let mut has_steps = !plan.steps.is_empty();
+        if let Some(failure) = self
+            .reports
+            .values()
+            .find_map(|report| report.failing_sync.as_ref())
+        {
+            // The plan assumes that every sync succeeds.
+            has_steps = next_step(state, &self.facts).is_some();
+            let others = plan
+                .blocked
+                .map(|reason| format!("{reason}. Also, "))
+                .unwrap_or_default();
+            plan.blocked = Some(others + failure);
+        }
         let summary = if intent.is_paused {
             "paused"
-        } else if trouble.is_none() && !(plan.steps.is_empty() && running.is_empty()) {
+        } else if trouble.is_none() && (has_steps || !running.is_empty()) {
             "working"
         } else if trouble.is_some() || plan.blocked.is_some() {
             "blocked"
@@ -109,6 +123,11 @@ impl Survey {
             .nodes
             .values()
             .filter(is_up)
+            .filter(|node| {
+                self.reports
+                    .get(&node.id)
+                    .is_none_or(|report| report.failing_sync.is_none())
+            })
             .filter(|node| !self.facts.is_copy(state, node));
         let syncs = behind.filter_map(|node| {
             Some(format!(

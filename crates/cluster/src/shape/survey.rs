@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_base_threads::budget::{MemoryBudget, MemoryPool};
 use holdfast_base_threads::{blocking, control, memory};
-use holdfast_cluster_shape::{Facts, Health, NodeFacts};
+use holdfast_cluster_shape::{Facts, Health, NodeFacts, address};
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::View;
+use holdfast_replication::replica::LinkState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,8 @@ use crate::{Cluster, failover, in_sync, slots};
 pub(crate) const CALL_PREFIX: u8 = 0x80;
 /// A node that does not report within this time counts as down.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of failed connections to the primary after which a replica reports trouble. They take some seconds.
+const LASTING_SYNC_FAILURES: u32 = 10;
 /// Memory budget of one response.
 const RESPONSE_BUDGET_BYTES: u64 = 4 << 20;
 
@@ -53,6 +56,8 @@ pub(super) struct NodeReport {
     wants_to_leave: bool,
     /// Describes work of this node that keeps failing.
     pub trouble: Option<String>,
+    /// Says why this replica cannot sync. That need not stop other work.
+    pub failing_sync: Option<String>,
     /// The slots of a primary with their sizes, or `None` while it measures them.
     pub slot_bytes: Option<Vec<(u16, u64)>>,
 }
@@ -208,6 +213,7 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         is_cleaning_up: view.is_primary() && slots.is_empty() && (is_deleting || has_transactions),
         wants_to_leave: cluster.shape.wants_to_leave.load(Ordering::Relaxed),
         trouble: trouble(cluster, &view),
+        failing_sync: failing_sync(cluster, &view),
         slot_bytes: sizes.map(|sizes| slots.iter().zip(sizes).collect()),
     })
 }
@@ -224,6 +230,27 @@ fn trouble(cluster: &Cluster, view: &View) -> Option<String> {
         Some(status) => Some(format!("a migration keeps failing: {}", status.last_error)),
         None => cluster.shape.failing_step.lock().clone(),
     }
+}
+
+/// Says why this replica cannot sync with a live primary.
+fn failing_sync(cluster: &Cluster, view: &View) -> Option<String> {
+    let (link, primary) = (
+        cluster.replication.follower.link()?,
+        view.my_node_group()?.primary,
+    );
+    let (failures, error) = link.failures();
+    let name = |id| view.state.nodes.get(id).map(address);
+    if failures < LASTING_SYNC_FAILURES
+        || link.state() == LinkState::Transfer
+        || cluster.plane().peer(primary).failed
+    {
+        return None;
+    }
+    Some(format!(
+        "{} cannot sync with {}: {error}",
+        name(&view.me)?,
+        name(&primary)?
+    ))
 }
 
 fn encode(message: &impl Serialize) -> Bytes {

@@ -57,6 +57,7 @@ pub fn run(replication: &Arc<Replication>) {
             continue;
         }
         log_disconnect(&link, reached, &broken);
+        link.note_failure(broken.to_string());
         let failure = if reached == LinkState::Transfer || broken.invalidates_history() {
             follower.broken_syncs.fetch_add(1, Ordering::Relaxed);
             match broken.is_likely_to_repeat() {

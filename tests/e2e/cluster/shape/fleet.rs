@@ -17,7 +17,7 @@ use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const PASSWORD: &str = "shape-secret";
+pub const PASSWORD: &str = "shape-secret";
 const INITIAL_KEYS: usize = 3000;
 /// Time between two writes, which leaves the CPU to the servers.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
@@ -271,7 +271,7 @@ fn value(number: usize) -> String {
     format!("{number:width$}")
 }
 
-fn connect(address: SocketAddr) -> Result<Client> {
+pub fn connect(address: SocketAddr) -> Result<Client> {
     let mut client = Client::connect(address)?;
     client.call(&["AUTH", PASSWORD])?;
     Ok(client)
