@@ -197,6 +197,10 @@ impl<R: BufRead> AofReader<R> {
             true => 0,
             false => CommandDecoder::new().batch(bytes, &mut self.scratch, &LIMITS, MAX_BATCH_COMMANDS),
         };
+        let mut start = 0;
+        let found = (self.scratch.frames(bytes).take(found))
+            .take_while(|(frame, end)| has_line_endings(&bytes[std::mem::replace(&mut start, *end)..], frame))
+            .count();
         if found == 0 {
             // Slow path: an annotation, a command that crosses the end of the buffer, or invalid data.
             return match self.next_item()? {
@@ -211,7 +215,7 @@ impl<R: BufRead> AofReader<R> {
         }
         self.last_annotation = None;
         let mut used = 0;
-        for (frame, end) in self.scratch.frames(bytes) {
+        for (frame, end) in self.scratch.frames(bytes).take(found) {
             note_transaction(&mut self.in_multi, frame.name(), self.at)?;
             self.at += (end - used) as u64;
             used = end;
@@ -319,6 +323,20 @@ impl<R: BufRead> AofReader<R> {
             valid_up_to: self.valid_up_to,
         }
     }
+}
+
+/// Returns `true` if each line of `frame`, with which `bytes` starts, ends with CRLF. The decoder does not check that.
+fn has_line_endings(bytes: &[u8], frame: &Frame<'_>) -> bool {
+    let header_len = |number: usize| 2 + number.checked_ilog10().unwrap_or(0) as usize;
+    let mut end = 0;
+    let mut is_line = |len: usize| {
+        end += len + 2;
+        bytes.get(end - 2..end) == Some(b"\r\n")
+    };
+    is_line(header_len(frame.len()))
+        && frame
+            .iter()
+            .all(|arg| is_line(header_len(arg.len())) && is_line(arg.len()))
 }
 
 /// Tracks transaction boundaries (MULTI and EXEC).
@@ -501,6 +519,18 @@ mod tests {
         assert!(items.is_empty() && end.is_ok());
         let endless = [b'#'; 4096];
         assert!(matches!(all(&endless).1, Err(AofError::Format { .. })));
+    }
+
+    #[test]
+    fn a_wrong_line_ending_stops_a_batch() {
+        for (at, _) in SET.match_indices(['\r', '\n']) {
+            let mut bytes = SET.repeat(4).into_bytes();
+            bytes[2 * SET.len() + at] = b'x';
+            let mut reader = AofReader::new(&bytes[..], 0);
+            assert!(reader.next_commands(|_| true).unwrap());
+            assert!(reader.next_commands(|_| true).is_err(), "byte {at}");
+            assert_eq!(reader.valid_up_to(), all(&bytes).2);
+        }
     }
 
     #[test]
