@@ -149,6 +149,22 @@ pub(crate) fn lock<'k>(
                 Err(shard) => *awaited = awaited.or(keyspace.narrowing(shard).map(|number| (shard, number))),
             }
         }
+        if awaited.is_none() {
+            // The holder may narrow its lock only later. This thread must then be free for the clients of other keys.
+            let slow_command = || {
+                shards
+                    .iter()
+                    .find_map(|&shard| Some((shard, keyspace.narrowing(shard)?)))
+            };
+            let give_up = || busy.load(Ordering::Acquire) || slow_command().is_some();
+            return keyspace.lock_or_give_up(&set, &give_up).ok_or_else(|| {
+                *awaited = slow_command();
+                match busy.load(Ordering::Acquire) {
+                    true => LockFailure::BusyScript,
+                    false => LockFailure::KeyInUse(WaitReason::SlowCommand.at_most(REMAINDER_RETRY_MS)),
+                }
+            });
+        }
     } else if entry.keys == KeyPlan::ShardByShard && must_defer_scan(keyspace, awaited) {
         return Err(match busy.load(Ordering::Acquire) {
             true => LockFailure::BusyScript,

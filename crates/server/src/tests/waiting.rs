@@ -80,3 +80,25 @@ fn a_command_runs_when_the_slow_command_releases_its_key() {
     drop(slow);
     assert_eq!(fixture.resume(&mut s), ":1 ");
 }
+
+#[test]
+fn a_command_frees_its_thread_when_a_slow_command_narrows_its_lock_late() {
+    let mut fixture = ServerFixture::new();
+    let engine = Arc::clone(&fixture.server.engine);
+    let (keyspace, step) = (&engine.keyspace, std::sync::Barrier::new(2));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut slow = keyspace.lock_one(keyspace.shard_of(keyspace.hash(b"k").slot));
+            step.wait();
+            // The command blocks its thread after 16 attempts.
+            while keyspace.contended() <= 16 {
+                std::thread::yield_now();
+            }
+            slow.narrow([&b"k"[..]].into_iter());
+            step.wait();
+        });
+        step.wait();
+        fixture.waiting("INCR k");
+        step.wait();
+    });
+}

@@ -155,6 +155,12 @@ impl Keyspace {
 
     /// Locks several shards in ascending order. Returns `None` if `give_up` is set while waiting.
     pub fn lock_unless(&self, set: &ShardSet, give_up: &AtomicBool) -> Option<Locked<'_>> {
+        self.lock_or_give_up(set, &|| give_up.load(Ordering::Acquire))
+    }
+
+    /// Locks several shards in ascending order. Returns `None` if `give_up` returns `true` while waiting.
+    #[inline]
+    pub fn lock_or_give_up(&self, set: &ShardSet, give_up: &dyn Fn() -> bool) -> Option<Locked<'_>> {
         self.lock_while(set, Some(give_up))
     }
 
@@ -163,7 +169,14 @@ impl Keyspace {
     pub fn lock_one_unless(&self, shard: u16, give_up: &AtomicBool) -> Option<Locked<'_>> {
         let guard = match self.shards[shard as usize].0.try_lock() {
             Some(guard) => guard,
-            None => self.wait(shard as usize, false, false, Some(give_up)).ok()?,
+            None => self
+                .wait(
+                    shard as usize,
+                    false,
+                    false,
+                    Some(&|| give_up.load(Ordering::Acquire)),
+                )
+                .ok()?,
         };
         Some(Locked {
             keyspace: self,
@@ -191,7 +204,7 @@ impl Keyspace {
         }
     }
 
-    fn lock_while(&self, set: &ShardSet, give_up: Option<&AtomicBool>) -> Option<Locked<'_>> {
+    fn lock_while(&self, set: &ShardSet, give_up: Option<&dyn Fn() -> bool>) -> Option<Locked<'_>> {
         match set {
             ShardSet::All => step_aside_if_saturated(self.shards.iter().map(|shard| &shard.0)),
             ShardSet::Some(shards) => step_aside_if_saturated(self.mutexes(shards)),
@@ -250,7 +263,7 @@ impl Keyspace {
         shard: usize,
         holding: bool,
         may_back_off: bool,
-        give_up: Option<&AtomicBool>,
+        give_up: Option<&dyn Fn() -> bool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         match self.shards[shard].0.try_lock() {
             Some(guard) => Ok(guard),
@@ -264,7 +277,7 @@ impl Keyspace {
         shard: usize,
         holding: bool,
         may_back_off: bool,
-        give_up: Option<&AtomicBool>,
+        give_up: Option<&dyn Fn() -> bool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         self.contended.0.fetch_add(1, Ordering::Relaxed);
         let mut stall = None;
@@ -273,7 +286,7 @@ impl Keyspace {
                 return Ok(guard);
             }
             stall.get_or_insert_with(|| self.note_stall());
-            if give_up.is_some_and(|flag| flag.load(Ordering::Acquire)) {
+            if give_up.is_some_and(|give_up| give_up()) {
                 return Err(GaveUp::Asked);
             }
             if holding && self.extending.load(Ordering::Acquire) {
