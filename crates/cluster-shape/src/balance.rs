@@ -243,6 +243,17 @@ impl<'s> Situation<'s> {
                 "{} keeps failing. It must stay up for cluster-heal-delay, or be replaced",
                 address(node)
             ),
+            Some(node)
+                if self.intent.shape.is_some()
+                    && self.health(node) == Health::Down
+                    && node.id != shard.primary().id
+                    && self.empty_nodes().any(|spare| self.fits(spare, shard)) =>
+            {
+                format!(
+                    "{} is down. Unless it returns within cluster-heal-delay, a spare replaces it",
+                    address(node)
+                )
+            }
             Some(node) => format!("{} is down. Start it, or replace it", address(node)),
             None => format!(
                 "{} has no in-sync replica that may be promoted. Add one",

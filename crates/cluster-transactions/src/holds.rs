@@ -24,7 +24,7 @@ pub enum Target {
     Key {
         /// The key's hash slot.
         slot: u16,
-        /// Opaque bytes that identify the key, including its database.
+        /// The key's name. A hold covers that name in every database.
         name: Bytes,
     },
 }

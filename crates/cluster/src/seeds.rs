@@ -88,7 +88,7 @@ pub fn seeds(config: &Config) -> Result<Vec<BusAddress>, String> {
                 .ok_or_else(|| format!("cluster-seeds: '{word}' is not host:port"))?;
             let port: u16 = port
                 .parse()
-                .map_err(|_| format!("cluster-seeds: '{word}' has no port"))?;
+                .map_err(|_| format!("cluster-seeds: '{word}' must end with a client port, such as :6379"))?;
             let port = port
                 .checked_add(holdfast_engine::routing::BUS_PORT_OFFSET)
                 .ok_or_else(|| format!("cluster-seeds: the bus port of '{word}' would be above 65535"))?;
