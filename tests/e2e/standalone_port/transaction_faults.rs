@@ -454,3 +454,18 @@ fn follows_a_shard(role: Role, dialect: &str, create: &[(&str, &str)]) -> Result
     ensure!(!redis.log().contains("CRITICAL"), "{}", redis.log());
     Ok(())
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_in_doubt_prevents_flushslots() -> Result<()> {
+    let setup = Setup::standalone(3, 0).directive("cluster-require-full-coverage", "no");
+    let mut cluster = Cluster::start(setup.directive("cluster-transaction-timeout", "1000"))?;
+    leave_in_doubt(&mut cluster, "announce")?;
+    expect(
+        &mut own_port(&cluster, 2)?,
+        &[(
+            "CLUSTER FLUSHSLOTS",
+            "-ERR A transaction over several shards holds a key",
+        )],
+    )
+}

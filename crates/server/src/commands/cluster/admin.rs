@@ -219,8 +219,9 @@ pub fn delete_slots_range(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 
 /// CLUSTER FLUSHSLOTS
 pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    const NOT_EMPTY: &str = "DB must be empty to perform CLUSTER FLUSHSLOTS.";
     if ask.has_keys() {
-        return Err(error("DB must be empty to perform CLUSTER FLUSHSLOTS."));
+        return Err(error(NOT_EMPTY));
     }
     let mine = ask
         .view
@@ -230,11 +231,19 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if mine.is_empty() {
         return Ok(deferred_ok());
     }
-    let node = Some(ask.view.me);
-    Ok(propose(
-        ask,
-        vec![ClusterEntry::RemoveSlots { slots: mine, node }],
-    ))
+    let (cluster, node) = (Arc::clone(ask.cluster), Some(ask.view.me));
+    Ok(ClusterReply::Later(Box::pin(async move {
+        // Check again while nothing can write, because a new key would be lost with its slot.
+        let keyspace = &cluster.engine.keyspace;
+        let _pause = cluster.routing.slot_pause.hold(keyspace, mine.clone());
+        let _drain = super::setslot::drain(&cluster, &mine).await?;
+        if holdfast_cluster::slots::total(keyspace) > 0 {
+            return Err(PlaneError::Failed(NOT_EMPTY.to_owned()));
+        }
+        let agreed = agree(&cluster, ClusterEntry::RemoveSlots { slots: mine, node }).await;
+        cluster.view_owner.applied().await;
+        agreed
+    })))
 }
 
 /// CLUSTER BUMPEPOCH: never bumps the epoch, because only the Raft group assigns epochs.

@@ -91,24 +91,25 @@ fn migrating(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
         // An open slot gets no new holds. The old ones must end first, because their keys could not migrate.
-        let _drain = drain(&cluster, slot).await?;
+        let _drain = drain(&cluster, &SlotSet::from_iter([slot])).await?;
         let agreed = agree(&cluster, ClusterEntry::MarkMigrating { slot, to }).await;
         cluster.view_owner.applied().await;
         agreed
     })))
 }
 
-/// Waits until no transaction over nodes holds a key of `slot`. The result refuses new holds.
-async fn drain(cluster: &Cluster, slot: u16) -> Result<Option<Drain>, PlaneError> {
+/// Waits until no transaction over nodes holds a key of `slots`. The result refuses new holds.
+pub(super) async fn drain(cluster: &Cluster, slots: &SlotSet) -> Result<Option<Drain>, PlaneError> {
     let engine = &cluster.engine;
-    let mut drain = Drain::begin(engine, &SlotSet::from_iter([slot]));
+    let mut drain = Drain::begin(engine, slots);
     let is_drained = match drain.as_mut().filter(|_| engine.transactions.is_used()) {
         Some(drain) => {
             tokio::time::timeout(engine.config.cluster_transaction_timeout(), drain.wait()).await == Ok(true)
         }
-        None => !engine.transactions.has_holds_near(slot),
+        None => !slots.iter().any(|slot| engine.transactions.has_holds_near(slot)),
     };
-    let held = || format!("A transaction over several shards holds a key of slot {slot}");
+    let held =
+        || "A transaction over several shards holds a key of the slot. See CLUSTER TRANSACTIONS".to_owned();
     is_drained
         .then_some(drain)
         .ok_or_else(|| PlaneError::Failed(held()))
@@ -180,7 +181,7 @@ fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
         let Some(_pause) = pause else {
             return agree(&cluster, entry).await;
         };
-        let _drain = drain(&cluster, slot).await?;
+        let _drain = drain(&cluster, &SlotSet::from_iter([slot])).await?;
         if has_keys(&cluster, slot) {
             return Err(PlaneError::Failed(format!(
                 "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
