@@ -87,6 +87,8 @@ pub(super) enum Condition {
     Primary(usize),
     /// A node restarts, and then serves as a primary without having followed another one.
     PrimaryRestart,
+    /// A node's disk is full.
+    FullDisk,
     /// The cluster has not recovered from a fault.
     Fault,
     /// The cluster has not recovered from a planned failover or a migration.
@@ -143,6 +145,14 @@ impl Timeline {
         }
     }
 
+    fn had_full_disk(&self, Period(_, until): Period) -> bool {
+        let mut earlier = self
+            .0
+            .iter()
+            .filter(|(_, period)| until.is_none_or(|until| period.0 <= until));
+        earlier.any(|(condition, _)| *condition == Condition::FullDisk)
+    }
+
     pub fn judge(&self, interruption: &Interruption) -> Verdict {
         let Interruption { node, period, .. } = *interruption;
         let find = |condition, period: Period| {
@@ -159,7 +169,9 @@ impl Timeline {
         match interruption.symptom {
             Symptom::Redirected => Verdict::Redirected,
             // After a full disk, a node refuses writes until its next save, which may be in the next episode.
-            Symptom::Refused if interruption.text.contains("MISCONF") => Verdict::Refused,
+            Symptom::Refused if interruption.text.contains("MISCONF") && self.had_full_disk(period) => {
+                Verdict::Refused
+            }
             _ if holds(Condition::PlannedChange) && !holds(Condition::Fault) => Verdict::DuringPlannedChange,
             Symptom::Refused => Verdict::Refused,
             _ if holds(Condition::Killed(node)) => Verdict::EntryKilled,

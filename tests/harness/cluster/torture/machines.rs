@@ -203,10 +203,11 @@ impl Machines {
     }
 
     /// Fills a disk. Returns `false` if it hangs or is full already.
-    pub fn fill_disk(&self, node: usize) -> Result<bool> {
+    pub fn fill_disk(&mut self, node: usize) -> Result<bool> {
         let dir = self.disks[node].path();
         let has_space = !self.hung_disks.contains_key(&node) && !dir.join(faults::BALLAST).exists();
         if has_space {
+            self.begin(Condition::FullDisk);
             faults::fill(&dir)?;
         }
         Ok(has_space)
