@@ -214,7 +214,9 @@ fn wait_for_replicas(server: &Server) -> bool {
         state.waits
     };
     // Writes that started before the pause may still be running. Wait for them by locking and unlocking all shards.
-    drop(server.engine.keyspace.lock(&ShardSet::All));
+    // A script may never unlock them.
+    let is_over = || shutdown.time_left().is_none_or(|left| left.is_zero());
+    drop(server.engine.keyspace.lock_or_give_up(&ShardSet::All, &is_over));
     let end = server.engine.log.end_offset();
     server.replication.primary.request_acks(&server.replication, end);
     let mut progress = Subscription::new(&server.replication.primary.progress);

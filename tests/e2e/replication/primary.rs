@@ -506,6 +506,38 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn shutdown_waits_for_a_busy_script_but_not_forever() -> Result<()> {
+    let finishing = "for i = 1, 3e7 do end local value = string.rep('x', 1e6) \
+        for i = 1, 30 do redis.call('set', 'k', value) end return redis.call('set', 'k', 'done')";
+    for (body, timeout, length) in [(finishing, "60", 4), ("while true do end", "1", 1)] {
+        let options = Options::new().directive("busy-reply-threshold", "10");
+        let mut primary = primary(options.directive("shutdown-timeout", timeout))?;
+        let (mut ours, replica) = (primary.connect()?, redis(Options::new())?);
+        let mut theirs = follow(&replica, &primary)?;
+        ours.command("SET k v")?;
+        assert_eq!(ours.command("WAIT 1 20000")?, Reply::Integer(1));
+        replica.signal(Signal::SIGSTOP)?;
+        ours.command("SET lag 1")?;
+        ours.send(&[
+            "EVAL",
+            &format!("redis.log(redis.LOG_WARNING, 'looping') {body}"),
+            "1",
+            "k",
+        ])?;
+        wait_until("the script runs", || Ok(primary.log().contains("looping")))?;
+        primary.signal(Signal::SIGTERM)?;
+        if body == finishing {
+            assert_eq!(ours.receive()?, Reply::ok());
+        }
+        replica.signal(Signal::SIGCONT)?;
+        wait_until("the primary exits", || Ok(!primary.is_running()?))?;
+        assert_eq!(theirs.command("STRLEN k")?, Reply::Integer(length));
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn shutdown_waits_for_lagging_replicas() -> Result<()> {
     for command in ["SHUTDOWN NOSAVE", "a signal"] {
         let primary = primary(Options::new())?;
