@@ -20,6 +20,7 @@ mod upgrade;
 
 use std::io::Write;
 
+use nix::sys::signal::Signal;
 use serde_json::json;
 
 use arguments::{ClusterAction, ShapeOptions};
@@ -55,8 +56,18 @@ pub fn run(tool: &ClusterTool, out: &mut dyn Write) -> Result<bool> {
     Ok(report.map_err(|error| format!("Error: {error}"))?.is_success)
 }
 
+/// Runs `work`. Ctrl-C, SIGTERM and a closed terminal take effect only afterwards.
+fn delay_signals<T>(work: impl FnOnce() -> T) -> T {
+    let signals = Signal::SIGINT | Signal::SIGTERM | Signal::SIGHUP;
+    signals.thread_block().expect("the signals are valid");
+    let result = work();
+    signals.thread_unblock().expect("the signals are valid");
+    result
+}
+
 fn perform(tool: &ClusterTool) -> Result<Report> {
-    holdfast_base_threads::control::start().map_err(ToString::to_string)?;
+    // New threads inherit the signal mask, so only this thread will receive the signals.
+    delay_signals(holdfast_base_threads::control::start).map_err(ToString::to_string)?;
     let client = &mut ClusterClient::connect(&tool.connection)?;
     let status = client.status()?;
     let (change, consent) = match &tool.action {

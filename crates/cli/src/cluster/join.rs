@@ -170,11 +170,18 @@ fn while_paused(
     if !must_pause {
         return commands(client);
     }
-    say("Changes are paused during the join. If you interrupt it, run 'holdfast cluster resume'.\n");
-    client.call(&["SHAPE", "PAUSE"])?;
-    let outcome = commands(client);
-    client
-        .call(&["SHAPE", "RESUME"])
-        .map_err(|error| format!("{error}\nThe cluster is still paused. Run 'holdfast cluster resume'."))?;
-    outcome
+    say("Changes are paused during the join.\n");
+    super::delay_signals(|| {
+        client.call(&["SHAPE", "PAUSE"])?;
+        let outcome = commands(client);
+        // The connection may have broken meanwhile.
+        let resumed = client
+            .status_from_any()
+            .and_then(|_| client.call(&["SHAPE", "RESUME"]));
+        if resumed.is_err() {
+            // A pending signal ends the process before the error is printed.
+            say("The cluster is still paused. Run 'holdfast cluster resume'.\n");
+        }
+        resumed.and(outcome)
+    })
 }
