@@ -5,8 +5,9 @@ import sys
 import time
 
 TIMEOUT_S = 600
-SEED_KEYS = 10000
-SEED = "".join(f"SET seed:{number} {'x' * 1000}\r\n" for number in range(SEED_KEYS))
+# Enough data to outweigh the memory that a node needs without keys.
+SEED_KEYS = 30000
+SEED = "".join(f"SET seed:{number} {'x' * 8000}\r\n" for number in range(SEED_KEYS))
 MAX_MEMORY_SPREAD = 0.1
 operator_commands = []
 
@@ -52,6 +53,8 @@ def check_shape(status, shard_count):
     data, keys = (spread([shard[field] or 1 for shard in status["shards"]]) for field in ("data_bytes", "keys"))
     assert max(data, keys) <= MAX_MEMORY_SPREAD, status["shards"]
     used = spread([nodes[shard["primary"]]["used_memory"] for shard in status["shards"]])
+    assert used <= MAX_MEMORY_SPREAD or not any(shard["keys"] for shard in status["shards"]), \
+        [(node["host"], node["role"], node["used_memory"]) for node in nodes.values()]
     return f"{shard_count} shards differ by {data:.1%} in data, {keys:.1%} in keys and {used:.1%} in used_memory"
 
 
@@ -75,6 +78,7 @@ def run_steps(steps, wait_until_healthy, wait_for_writes):
 
 def verify(redis_cli, numbers):
     """Checks the seed keys and the acknowledged writes through a standalone port."""
-    assert run(*redis_cli, stdin="".join(f"GET written:{number}\n" for number in numbers)).split("\n") == numbers
+    for prefix in ("written", "twin"):
+        assert run(*redis_cli, stdin="".join(f"GET {prefix}:{number}\n" for number in numbers)).split("\n") == numbers
     assert len(run(*redis_cli, "KEYS", "seed:*").split()) == SEED_KEYS
     print(f"All {len(numbers)} acknowledged writes exist. {int(numbers[-1]) - len(numbers)} others failed or timed out.")

@@ -43,7 +43,7 @@ def write():
             with socket.create_connection(("127.0.0.1", next(ports)), timeout=10) as connection:
                 while not stop.wait(WRITE_INTERVAL_S):
                     number = next(numbers)
-                    connection.sendall(f"SET written:{number} {number}\r\n".encode())
+                    connection.sendall(f"MSET written:{number} {number} twin:{number} {number}\r\n".encode())
                     if connection.recv(1000) != b"+OK\r\n":
                         break
                     acknowledged.append(str(number))

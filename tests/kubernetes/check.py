@@ -26,7 +26,7 @@ VALUES = f"image.repository={IMAGE},image.tag=old,resources.requests.cpu=10m,res
 WRITE = f"""
 until [ -e /tmp/stop ]; do
     n=$((n + 1))
-    if [ "$(timeout 5 redis-cli -h {NAME} -p 6380 SET written:$n $n 2>&1)" = OK ]; then echo $n; fi
+    if [ "$(timeout 5 redis-cli -h {NAME} -p 6380 MSET written:$n $n twin:$n $n 2>&1)" = OK ]; then echo $n; fi
     sleep 0.5
 done
 touch /tmp/stopped
