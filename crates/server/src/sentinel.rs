@@ -105,7 +105,7 @@ pub fn watch(server: &Server) {
     };
     let view = cluster.view();
     let Some((node, _)) = primary(cluster, &view) else {
-        return;
+        return disconnect_if_cut_off(server, cluster);
     };
     let before = server.announced_primary.lock().replace(node.clone());
     if before.is_none_or(|before| before.endpoint != node.endpoint) {
@@ -115,6 +115,22 @@ pub fn watch(server: &Server) {
             .open()
             .filter(|client| client.has_flag(flag::PUBSUB));
         subscribers.for_each(|client| client.waker.wake());
+    }
+}
+
+/// Closes the connections of the standalone port, once per outage, after `cluster-node-timeout` without a majority.
+/// Most Sentinel clients ask for the primary only when they connect.
+fn disconnect_if_cut_off(server: &Server, cluster: &Cluster) {
+    let timeout = server.engine.config.cluster_node_timeout();
+    let is_cut_off = !is_in_contact(cluster) && u128::from(cluster.plane().silent_ms()) > timeout.as_millis();
+    if is_cut_off && server.announced_primary.lock().take().is_some() {
+        tracing::warn!(
+            "No majority is reachable. Disconnecting the standalone port's clients, so that they find another node"
+        );
+        let clients = server.engine.clients.open();
+        clients
+            .filter(|client| client.has_flag(flag::STANDALONE))
+            .for_each(|client| client.kill());
     }
 }
 

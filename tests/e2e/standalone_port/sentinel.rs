@@ -208,12 +208,17 @@ fn a_dead_owner_of_slot_0_is_not_named() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn a_node_that_is_cut_off_names_no_primary() -> Result<()> {
-    let cluster = start(Setup::standalone(1, 2).on_hosts())?;
+fn a_node_that_is_cut_off_names_no_primary_and_disconnects_its_clients() -> Result<()> {
+    let cluster = start(
+        Setup::standalone(1, 2)
+            .on_hosts()
+            .directive("cluster-node-timeout", "5000"),
+    )?;
     let owner = primary(&cluster)?;
     for node in [(owner + 1) % 3, owner] {
         let mut client = connect(&cluster, node)?;
         wait_until("a primary is named", || Ok(!client.command(ASK)?.is_null()))?;
+        let mut application = cluster.connect_standalone(node)?;
         cluster
             .network()?
             .part(&[node], &[(node + 1) % 3, (node + 2) % 3]);
@@ -229,6 +234,11 @@ fn a_node_that_is_cut_off_names_no_primary() -> Result<()> {
                 ("SENTINEL SENTINELS mymaster", "*2"),
             ],
         )?;
+        wait_until("the application is disconnected", || {
+            Ok(application
+                .receive_within(std::time::Duration::from_millis(10))
+                .is_err())
+        })?;
         cluster.network()?.heal_all();
         cluster.wait_until_healthy()?;
     }
