@@ -898,3 +898,19 @@ fn a_planned_failover_waits_for_the_search_indexes_of_the_replica() -> Result<()
     }
     Ok(())
 }
+
+#[test]
+fn flushslots_on_a_replica_leaves_the_slots_of_its_primary() -> Result<()> {
+    let nodes = holdfast_tests::nodes::one_shard(0)?;
+    nodes[0].text(&["FLUSHALL"])?;
+    wait_until("the replica is empty", || {
+        Ok(nodes[1].call(&["RANDOMKEY"])?.is_null())
+    })?;
+    assert_eq!(nodes[1].text(&["CLUSTER", "FLUSHSLOTS"])?, "OK");
+    assert!(
+        nodes[1]
+            .text(&["CLUSTER", "INFO"])?
+            .contains("cluster_slots_assigned:16384")
+    );
+    Ok(())
+}

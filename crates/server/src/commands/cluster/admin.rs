@@ -228,7 +228,7 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         .my_node_group()
         .map(|node_group| ask.view.state.slots_of(node_group.id))
         .unwrap_or_default();
-    if mine.is_empty() {
+    if mine.is_empty() || !ask.view.is_primary() {
         return Ok(deferred_ok());
     }
     let (cluster, node) = (Arc::clone(ask.cluster), Some(ask.view.me));
