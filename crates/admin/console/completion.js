@@ -3,11 +3,12 @@
 import { here, may, session } from './api.js';
 import { fill, h } from './dom.js';
 import { pairs, toObject } from './replies.js';
+import { redact } from './secrets.js';
 
 const MAX_SUGGESTIONS = 8;
 const MAX_HISTORY = 200;
 const KEY_HINT = 'Tab completes · ↑ ↓ history · Shift+Enter adds a line · Ctrl+L clears';
-// The history is never stored, because commands can contain passwords.
+// The history is never stored, because commands can contain private data.
 const history = [];
 /** COMMAND DOCS entries by name, such as `get` and `config|get`. */
 const docs = new Map();
@@ -143,7 +144,8 @@ export class CommandField {
   #send() {
     const text = this.input.value.trim();
     if (!text) return;
-    if (text !== history.at(-1)) history.push(text);
+    const redacted = redact(text);
+    if (redacted !== history.at(-1)) history.push(redacted);
     if (history.length > MAX_HISTORY) history.shift();
     this.#historyIndex = history.length;
     this.#set('');

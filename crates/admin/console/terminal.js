@@ -7,6 +7,7 @@ import { confirmAction } from './dialog.js';
 import { fill, h } from './dom.js';
 import { nodeLabel } from './nodes.js';
 import { explain, isError, printReply } from './replies.js';
+import { redact, REDACTED, secretsOf } from './secrets.js';
 import { button, empty, select } from './widgets.js';
 
 export const terminal = {
@@ -87,7 +88,7 @@ function open(page) {
 async function submit(text) {
   const result = h('div.result', h('p.muted', 'Running…'));
   output.querySelector('.empty')?.remove();
-  output.append(h('div.entry', h('div.echo', h('code', promptText()), h('pre', text)), result));
+  output.append(h('div.entry', h('div.echo', h('code', promptText()), h('pre', redact(text))), result));
   if (output.children.length > MAX_ENTRIES) output.firstChild.remove();
   scrollToEnd();
   try {
@@ -102,6 +103,12 @@ async function run(text) {
   const commands = text.split('\n').map(splitLine).filter((words) => words.length > 0);
   const heads = commands.map(head);
   rejectLostState(heads);
+  const secrets = commands.flatMap(secretsOf);
+  if (secrets.some((word) => word.includes(REDACTED))) {
+    throw new Error(`Not sent. The history keeps no passwords, so replace ${REDACTED} first.`);
+  }
+  // An error can quote an argument.
+  const hideSecrets = (error) => secrets.reduce((rest, word) => rest.replaceAll(`'${word}'`, `'${REDACTED}'`), error);
   const { target } = place();
   const { wholeCluster } = target;
   if (!(await confirmRisks(commands, wholeCluster))) return h('p.muted', 'Cancelled.');
@@ -109,7 +116,7 @@ async function run(text) {
   const selected = commands.findLast((_, index) => /^select /.test(heads[index]) && replies[index]?.status === 'OK');
   if (selected) session.db = Number(selected[1]);
   return replies.map((reply, index) => [
-    h(isError(reply) ? 'pre.error' : 'pre', printReply(reply, REPORT.test(heads[index]))),
+    isError(reply) ? h('pre.error', hideSecrets(printReply(reply))) : h('pre', printReply(reply, REPORT.test(heads[index]))),
     isError(reply) && h('p.muted', advise(reply.error, wholeCluster)),
   ]);
 }
@@ -134,7 +141,7 @@ async function confirmRisks(commands, wholeCluster) {
   for (const command of commands) {
     const effect = RISKS.find(([pattern]) => pattern.test(head(command)))?.[1];
     const title = wholeCluster ? 'Run this command on the whole cluster?' : 'Run this command?';
-    const question = { title, subject: joinLine(command), effect, verb: 'Run' };
+    const question = { title, subject: redact(joinLine(command)), effect, verb: 'Run' };
     if (effect && !(await confirmAction(question))) return false;
   }
   return true;

@@ -182,6 +182,34 @@ def test_command_line(console, server):
         assert server("DBSIZE") == keys
 
 
+def test_the_command_line_hides_passwords(console, server):
+    page = console.page
+    console.open(server, "terminal")
+    for template, secret in [
+        ("auth {}", "hunter2"),
+        ('"AUTH" {}', '"not closed hunter2'),
+        ("HELLO 2 AUTH {0} {0} SETNAME me", "hunter2"),
+        ("MIGRATE host 1 key 0 10 COPY AUTH {}", r'"\xff hunter2"'),
+        ('MIGRATE host 1 "" 0 10 AUTH2 {0} {0} KEYS key', "hunter2"),
+        ("CONFIG SET requirepass {0} tls-key-file-pass {0} cluster-bus-secret {0} unknown 1", "hunter2"),
+        ("ECHO 'auth x'\nCONFIG SET maxmemory 0 masterauth {}", "'a hunter2'"),
+        ("ACL SETUSER app <{}", "hunter2"),
+        ("ACL SETUSER app on >{} +get", "hunter2"),
+    ]:
+        console.run(template.format(secret), re.compile("^(?!Running)."))
+        shown = template.format("(redacted)")
+        expect(page.locator(".echo pre").last).to_have_text(shown)
+        assert "hunter2" not in page.content()
+        page.keyboard.press("ArrowUp")
+        expect(page.get_by_label("Command")).to_have_value(shown)
+
+    # The placeholder must not become a password.
+    page.keyboard.press("Enter")
+    console.shows("Not sent", ".entry:last-child")
+    assert server("CONFIG", "GET", "masterauth")[1] == b"a hunter2"
+    assert server("AUTH", "app", "hunter2")
+
+
 def test_replication(console, start):
     primary = start()
     primary("SET", "key", "replicated")
