@@ -4,6 +4,7 @@
 // page as `{rows, next}`. `run` calls the reader on the key. `next` is null after the last page. A type
 // that cannot list its items has `summary(run)` instead, which returns all rows. A type
 // with a `view` builds its own elements. `scan` finds the elements that match a pattern. `name` replaces the reply of TYPE.
+// `readDescending` returns the pages in the opposite order.
 
 import { may } from './api.js';
 import { concat } from './bytes.js';
@@ -38,9 +39,8 @@ async function readList(run, start = 0) {
   return page(items.map((item, index) => [String(start + index), item]), () => start + PAGE_ROWS);
 }
 
-async function readSortedSet(run, start = 0) {
-  return page(pairs(await run(start, start + PAGE_ROWS - 1, 'WITHSCORES')), () => start + PAGE_ROWS);
-}
+const sortedSetReader = (...options) => async (run, start = 0) =>
+  page(pairs(await run(start, start + PAGE_ROWS - 1, ...options, 'WITHSCORES')), () => start + PAGE_ROWS);
 
 async function readStream(run, end = '+') {
   const entries = await run(end, '-', 'COUNT', PAGE_ROWS);
@@ -85,7 +85,14 @@ export const TYPES = new Map(Object.entries({
   hash: { length: 'hlen', columns: ['Field', 'Value'], ...scanned('hscan', pairs) },
   list: { length: 'llen', reader: 'lrange', columns: ['Index', 'Value'], read: readList },
   set: { length: 'scard', columns: ['Member'], ...scanned('sscan', single) },
-  zset: { length: 'zcard', columns: ['Member', 'Score'], ...scanned('zscan', pairs), reader: 'zrange', read: readSortedSet },
+  zset: {
+    length: 'zcard',
+    columns: ['Member', 'Score'],
+    ...scanned('zscan', pairs),
+    reader: 'zrange',
+    read: sortedSetReader(),
+    readDescending: sortedSetReader('REV'),
+  },
   stream: { length: 'xlen', reader: 'xrevrange', columns: ['ID, newest first', 'Fields'], read: readStream },
   array: { length: 'arcount', reader: 'arscan', columns: ['Index', 'Value'], read: readArray },
   vectorset:

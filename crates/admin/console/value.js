@@ -15,6 +15,7 @@ import { button, buttonColumn, empty, searchField, select, toast } from './widge
 const PREVIEW_BYTES = 64 * 1024;
 const MAX_JSON_BYTES = 2 * 1024 * 1024;
 const MAX_ROWS = 2000;
+const ORDERS = [['read', 'Lowest first'], ['readDescending', 'Highest first']];
 const JSON_FORMAT = ['INDENT', '  ', 'NEWLINE', '\n', 'SPACE', ' '];
 
 const failure = (error) => h('div.padded', h('p.notice.warn', { role: 'alert' }, error.message));
@@ -133,11 +134,15 @@ async function collection(about, type) {
   const list = replyTable(type.columns, { extra: [buttons] });
   const [summary, more] = [h('span'), button('Load more', () => load(listing))];
   const filter = may(type.scan?.command) && searchField('Filter, such as name*');
+  const restart = () => start().catch((error) => toast(error.message, 'bad'));
+  const order = type.readDescending && select('Order', ORDERS, 'read', restart);
   let listing;
 
   function start() {
     const command = filter.value ? type.scan.command : type.reader;
-    const read = filter.value ? scanner(type.scan.rows, filter.value) : type.read;
+    const read = filter.value ? scanner(type.scan.rows, filter.value) : type[order?.value ?? 'read'];
+    // The matches of a filter have no order.
+    if (order) order.hidden = Boolean(filter.value);
     const run = (...words) => about.call(command, about.key, ...words);
     listing = { rows: [], read: (position) => read(run, position, about) };
     return load(listing);
@@ -154,8 +159,8 @@ async function collection(about, type) {
   }
 
   await start();
-  if (filter) filter.addEventListener('change', () => start().catch((error) => toast(error.message, 'bad')));
-  return [list.element, h('div.footnote.spread', summary, h('div.actions', filter, more))];
+  if (filter) filter.addEventListener('change', restart);
+  return [list.element, h('div.footnote.spread', summary, h('div.actions', order, filter, more))];
 }
 
 function editExpiry({ key, ttl, call }) {

@@ -86,6 +86,16 @@ def test_values_of_every_type(console, server):
     console.shows("150 elements")
 
 
+def test_the_highest_scores_of_a_sorted_set(console, server):
+    server.client.zadd("scores", {f"player:{n}": n for n in range(150)})
+    console.open(server, f"keys?key={b'scores'.hex()}")
+    console.page.get_by_label("Order").select_option(label="Highest first")
+    console.shows("player:149", "tbody tr:first-child")
+    console.check_layout()
+    console.button("Load more").click()
+    console.shows("player:0", "tbody tr:last-child")
+
+
 def test_filters_and_sketches(console, server):
     server("TOPK.RESERVE", "top", 3)
     server("TDIGEST.CREATE", "digest")
