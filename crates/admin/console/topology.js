@@ -38,7 +38,7 @@ const LAG = { title: 'Lag', kind: 'number', cell: (node) => node.replica && byte
 
 function openCluster(page) {
   const [stats, map, problem] = [h('div.stats'), h('div.padded.stack'), h('p.notice.bad', { hidden: true })];
-  const risk = h('p.notice.warn', { hidden: true });
+  const risk = h('div.notice.warn', { hidden: true });
   const shape = h('div', { hidden: !may('cluster|status') });
   const members = table([
     NODE,
@@ -54,7 +54,7 @@ function openCluster(page) {
   const moves = migrationTable();
   const movesCard = card('Running migrations', moves.element);
   const legend = h('div.legend', h('span', swatch('neutral.moving'), 'Incoming slots'));
-  page.show(problem, risk, stats, shape, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
+  page.show(problem, stats, risk, shape, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
 
   page.poll(REFRESH_MS, async () => {
     const requests = [loadNodes(), here.call('CLUSTER', 'SHARDS'), here.call('CLUSTER', 'INFO').then(parseInfo)];
@@ -68,7 +68,9 @@ function openCluster(page) {
     });
     setMessage(problem, cluster.cluster_fail_reason && `The cluster is down: ${cluster.cluster_fail_reason}`);
     const warning = cluster.cluster_placement_warning;
-    setMessage(risk, report?.risks.map((text) => `${text}.`).join(' ') ?? (warning && `Single point of failure: ${warning}.`));
+    const risks = report?.risks ?? (warning ? [warning] : []);
+    refill(risk, h('h2', 'Single points of failure'), h('ul', risks.map((text) => h('li', `${text}.`))));
+    risk.hidden = risks.length === 0;
     refill(stats, clusterFigures(cluster, rows));
     refill(shape, report && shapeCard(report, page));
     refill(map, slotMap(nodes, running));
