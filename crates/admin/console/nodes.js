@@ -80,7 +80,10 @@ export function chosenNode(id) {
   return session.nodes.find((node) => node.id === chosenId) ?? session.nodes.find((node) => node.self);
 }
 
-export const nodeLabel = (node) => `${node.address} · ${node.replica ? 'replica' : 'primary'}`;
+export function nodeLabel({ address, flags, replica }) {
+  const role = replica ? 'replica' : 'primary';
+  return `${address} · ${flags.includes('fail') ? 'failed' : role}`;
+}
 
 /** Creates the list that opens a view for another node. */
 export function nodePicker(chosen, viewId) {

@@ -6,7 +6,7 @@ import { bytes, compact, count, duration, percent, plural } from './format.js';
 import { askAll, byShard, describeMissing, nodeName } from './nodes.js';
 import { databases, sum } from './replies.js';
 import { table } from './table.js';
-import { card, stat } from './widgets.js';
+import { card, stat, status } from './widgets.js';
 
 const MAX_SAMPLES = 720;
 /** The load of each node while the overview was open, by node id. */
@@ -14,7 +14,7 @@ const samples = new Map();
 
 const column = (title, kind, field, format) => ({ title, kind: `number ${kind}`, cell: (row) => format(row[field]) });
 const COLUMNS = [
-  { title: 'Node', cell: (row) => nodeName(row.node) },
+  { title: 'Node', cell: (row) => h('span.node-name', nodeName(row.node), row.error && status('bad', 'No answer')) },
   column('Commands/s', 'minor', 'instantaneous_ops_per_sec', count),
   column('Keys', 'minor', 'keys', count),
   column('Memory', '', 'used_memory', bytes),
