@@ -22,9 +22,9 @@ export const users = {
 const MAX_DENIALS = 50;
 const RULES_HINT = 'Examples of rules: ~cache:* for keys, &news.* for channels, and +get, +@read or -@dangerous for commands.';
 const USER_COLUMNS = [
-  { title: 'User', kind: 'wrap', cell: userName },
+  { title: 'User', kind: 'wrap user-name', cell: userName },
   { title: 'State', kind: 'minor', cell: state },
-  { title: 'Rules', kind: 'wrap', cell: (user) => h('code', display(user.rules, 400)) },
+  { title: 'Rules', kind: 'wrap', cell: ruleList },
 ];
 const DENIAL_COLUMNS = [
   { title: 'Time', kind: 'minor', cell: (row) => dateTime(row.timeMs / 1000), order: (row) => row.timeMs },
@@ -34,6 +34,11 @@ const DENIAL_COLUMNS = [
   { title: 'Node', kind: 'detail', cell: (row) => h('code', row.node.address) },
   numberColumn('Count', 'count', count),
 ];
+
+/** Keeps each rule on one line, because a break after the minus of `-@all` hides its meaning. */
+function ruleList({ rules }) {
+  return h('code', display(rules, 400).split(' ').map((rule) => [h('span.word', rule), ' ']));
+}
 
 function userName({ name }) {
   return [h('code', display(name, 60)), name === session.user && [' ', tag('you')]];
