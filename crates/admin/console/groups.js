@@ -40,7 +40,7 @@ export async function streamGroups(about) {
   ]);
   const list = replyTable(['Group', 'Consumers', 'Pending', 'Lag', 'Last delivered'], {
     extra: [buttons],
-    minor: ['Consumers', 'Lag', 'Last delivered'],
+    minor: ['Consumers', 'Last delivered'],
     whenEmpty: 'No groups',
   });
   const groups = (await about.call('XINFO', 'GROUPS', about.key)).map(toObject);
