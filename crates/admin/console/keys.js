@@ -112,7 +112,7 @@ class KeyBrowser {
     const { done, missed } = this.#search.scan;
     const full = !done && size >= MAX_LISTED_KEYS;
     this.#more.hidden = done || full;
-    fill(this.#summary, plural(size, 'key'), keysPlace(), !done && ' so far',
+    fill(this.#summary, plural(size, 'key'), done ? keysPlace() : ' found so far',
       this.#search.skipped > 0 && `, ${count(this.#search.skipped)} more not readable`,
       missed.length > 0 && `, without those of ${missed.join(', ')}`,
       full && '. Narrow the search to see others.');
