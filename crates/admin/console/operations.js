@@ -126,7 +126,7 @@ export const OPERATIONS = new Map(Object.entries({
       add('cf.add', ITEM),
       membership('cf.exists'),
       add('cf.del', ITEM,
-        { label: 'Remove', effect: 'If the item was never added, another one can be lost.', refused: GONE }),
+        { label: 'Remove item', effect: 'If the item was never added, another one can be lost.', refused: GONE }),
     ],
   },
   'CMSk-TYPE': {
@@ -148,7 +148,7 @@ export const OPERATIONS = new Map(Object.entries({
     key: [
       add('ts.add', [text('Unix time in ms, or * for now', '*'), text('Value')]),
       add('ts.del', [text('From Unix time in ms'), text('To Unix time in ms')],
-        { label: 'Remove', effect: 'The samples in this period are deleted.', refused: 'This period has no samples.' }),
+        { label: 'Remove samples', effect: 'The samples in this period are deleted.', refused: 'This period has no samples.' }),
     ],
   },
 }));
