@@ -236,3 +236,20 @@ fn the_status_says_why_a_replica_cannot_sync() -> Result<()> {
     client.call(&["CONFIG", "SET", "masterauth", fleet::PASSWORD])?;
     fleet.wait_for_shape(1, 2).map(drop)
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_node_that_was_drained_while_down_rejoins_at_its_next_start() -> Result<()> {
+    let mut fleet = Fleet::start(
+        1,
+        &[("cluster-shards", "1"), ("cluster-rejoin-on-restart", "yes")],
+    )?;
+    fleet.launch(2..4)?;
+    fleet.wait_for_shape(1, 4)?;
+    fleet.expect("CLUSTER INFO", "cluster_raft_voters:3")?;
+    fleet.servers[3] = None;
+    fleet.json(&format!("CLUSTER DRAIN {}", fleet.ids[3]))?;
+    fleet.wait_for_shape(1, 3)?;
+    fleet.launch([3])?;
+    fleet.wait_for_shape(1, 4).map(drop)
+}

@@ -689,7 +689,9 @@ impl ConsensusEngine {
 
     /// Reverts to a single-node cluster after this node has been removed from its cluster.
     pub(super) fn removed(&mut self, index: u64, was_replaced: bool) {
-        self.meta.stays_out = !was_replaced;
+        // If no leader has confirmed this process, the node was removed while it was down, and this is its next start.
+        let rejoins = self.config.seeds.rejoins_on_restart && !self.identity.is_confirmed;
+        self.meta.stays_out = !was_replaced && !rejoins;
         self.meta.was_removed = true;
         self.forgotten(index);
     }
