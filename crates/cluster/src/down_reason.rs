@@ -61,7 +61,11 @@ impl Cluster {
             .collect();
         if 2 * (voters.len() - silent.len()) > voters.len() {
             let stalled = crate::stall::reason(self).map(|reason| format!(", because {reason}"));
-            let waits = (history::data(self).0 != DataSource::Memory && view.is_primary()).then(|| {
+            let has_replicas = view.is_primary()
+                && view
+                    .my_node_group()
+                    .is_some_and(|group| !group.replicas.is_empty());
+            let waits = (history::data(self).0 != DataSource::Memory && has_replicas).then(|| {
                 ". It has restarted, and a replica may have newer data; the leader's log has the details"
                     .to_owned()
             });
