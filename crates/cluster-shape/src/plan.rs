@@ -142,6 +142,8 @@ impl Situation<'_> {
     }
 
     fn lacks_copies(&self, shard: &Shard<'_>) -> String {
+        let is_missed =
+            |node: &&&Node| self.health(node) <= Health::Down && !self.intent.is_draining(node.id);
         let remedy = if let Some(node) = self.empty_nodes().find(|node| !self.fits(node, shard)) {
             format!(
                 "{} has too little memory for a copy. Raise its maxmemory",
@@ -152,6 +154,8 @@ impl Situation<'_> {
                 "{} is not used, because it has keys of its own. Add an empty node",
                 address(node)
             )
+        } else if let Some(node) = shard.members.iter().find(is_missed) {
+            format!("Start {} again, or add an empty node", address(node))
         } else if self.intent.shape.is_some() {
             "Add an empty node, or lower the shape with CLUSTER SHAPE".to_owned()
         } else {
