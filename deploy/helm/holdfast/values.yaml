@@ -66,7 +66,8 @@ backup:
   url: ""
   # A secret whose keys become variables of the server, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   existingSecret: ""
-  # The size of a new volume for backups. With several pods, its storage class must offer ReadWriteMany.
+  # The size of a new volume for backups, which the pods mount at /backups.
+  # With several pods, its storage class must offer ReadWriteMany.
   size: ""
   storageClass: ""
   # Your own claim, which all pods mount.
@@ -89,6 +90,9 @@ serviceAccount:
   annotations: {}
 
 # More lines for holdfast.conf. They override the chart's lines. Keep `maxmemory` well below the memory limit.
+# For example, for a failover in 4 seconds instead of 1:
+#   config: |
+#     cluster-failover-time 4000
 config: ""
 
 # See docs/guide/cold-values.md.
