@@ -601,3 +601,28 @@ fn a_node_that_restarts_alone_has_the_last_change_of_a_user() {
         world.kill(node);
     }
 }
+
+#[test]
+fn the_traffic_returns_to_normal_after_a_broken_link() {
+    let mut world = formed(1, 7);
+    let count_messages = |world: &mut World| {
+        world.run(3 * SECOND);
+        let start = world.traffic.messages;
+        world.run(2 * SECOND);
+        world.traffic.messages - start
+    };
+    let normal = count_messages(&mut world);
+    let leader = world.leader().unwrap();
+    for node in (0..7).filter(|node| *node != leader) {
+        for link in [(leader, node), (node, leader)] {
+            world.network.cut.insert(link);
+            world.run(SECOND);
+            world.network.cut.clear();
+            let messages = count_messages(&mut world);
+            assert!(
+                messages * 10 < normal * 11,
+                "{messages} instead of {normal} after {link:?}"
+            );
+        }
+    }
+}

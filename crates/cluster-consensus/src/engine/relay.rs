@@ -24,10 +24,10 @@ use super::{ConsensusEngine, timing};
 use crate::codec::Malformed;
 use crate::proto::{self, envelope::Payload};
 
-/// How long a node waits for a direct reply from the leader before it uses a relay, in ticks. This corresponds to two
-/// unanswered status messages.
+/// How long a node waits for a direct reply from the leader before it uses a relay, in Raft ticks. This corresponds to two
+/// unanswered status messages, or more once the failover time has grown.
 const UNANSWERED_TICKS: u64 = 2 * timing::HEARTBEAT_TICKS as u64 + 1;
-/// Idle timeout of a relay route, in ticks. Each message received over the route restarts the timeout.
+/// Idle timeout of a relay route, in ticks. Each message that shows a need for the route restarts the timeout.
 const ROUTE_TTL_TICKS: u64 = 12;
 
 /// A node's relay routes.
@@ -37,7 +37,7 @@ pub(super) struct Relays {
     /// than real time (see the `timing` module).
     answered: u64,
     /// Maps a destination member to `(relay, time)`. `relay` is the member that forwards the messages. `time` is when
-    /// the last message arrived through that relay, on the `patient` clock.
+    /// the route was last needed, on the `patient` clock.
     routes: BTreeMap<RaftId, (RaftId, u64)>,
     /// `Some((original sender, forwarder))` while this node is handling a relayed message.
     handled: Option<(RaftId, RaftId)>,
@@ -94,7 +94,12 @@ impl ConsensusEngine {
             }
             return Ok(());
         }
-        if self.members.contains_key(&from) {
+        // If every message renewed the route, heartbeats and their responses would keep it forever.
+        let is_needed = match self.leadership {
+            Some(_) => matches!(envelope.payload, Some(Payload::Status(_))),
+            None => self.lacks_direct_answer(),
+        };
+        if is_needed && self.members.contains_key(&from) {
             self.relays.routes.insert(from, (via, self.clock.patient));
         }
         self.relays.handled = Some((from, via));
@@ -117,8 +122,7 @@ impl ConsensusEngine {
     /// Asks another voter to forward this node's status message to the leader. Does nothing if the leader has answered
     /// recently.
     pub(super) fn send_status_via_relay(&mut self, status: proto::Status) {
-        let unanswered = self.clock.patient.saturating_sub(self.relays.answered);
-        if unanswered < UNANSWERED_TICKS * self.timing.tick_ms {
+        if !self.lacks_direct_answer() {
             return;
         }
         let not_asked = [self.meta.raft_id, self.contact.leader];
@@ -132,6 +136,10 @@ impl ConsensusEngine {
             };
             self.send_directly(*voter, Payload::Status(status));
         }
+    }
+
+    fn lacks_direct_answer(&self) -> bool {
+        self.clock.patient.saturating_sub(self.relays.answered) >= UNANSWERED_TICKS * self.timing.raft_tick_ms
     }
 }
 
