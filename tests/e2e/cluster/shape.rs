@@ -253,3 +253,17 @@ fn a_node_that_was_drained_while_down_rejoins_at_its_next_start() -> Result<()> 
     fleet.launch([3])?;
     fleet.wait_for_shape(1, 4).map(drop)
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_status_names_a_primary_that_runs_but_does_not_serve() -> Result<()> {
+    let mut fleet = Fleet::start(2, &[])?;
+    fleet.expect("CLUSTER INFO", "cluster_raft_voters:3")?;
+    let primary = fleet.node_of(&fleet.wait_for_shape(2, 4)?["shards"][0]["primary"])?;
+    for node in (0..4).filter(|node| *node != primary) {
+        fleet.servers[node] = None;
+    }
+    fleet
+        .expect("CLUSTER STATUS", "already refuses requests")
+        .map(drop)
+}

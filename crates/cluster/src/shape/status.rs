@@ -82,6 +82,13 @@ impl Survey {
         } else {
             "off"
         };
+        let outages = state.nodes.values().filter_map(|node| {
+            let reason = self.reports.get(&node.id)?.outage.as_ref()?;
+            Some(format!(
+                "The primary {} already refuses requests: {reason}",
+                address(node)
+            ))
+        });
         let mut shards = Vec::from_iter(state.first_slots());
         shards.sort_by_key(|(_, first_slot)| *first_slot);
         json!({
@@ -97,7 +104,7 @@ impl Survey {
             "blocked": trouble.as_ref().or(plan.blocked.as_ref()),
             "running": running,
             "steps": steps(&plan),
-            "risks": risks(state, &self.facts),
+            "risks": Value::from_iter(outages.chain(risks(state, &self.facts))),
             "shards": Value::from_iter(shards.iter().map(|(id, _)| self.shard(*id))),
             "nodes": Value::from_iter(state.nodes.values().map(|node| self.node(node, by_tls))),
         })

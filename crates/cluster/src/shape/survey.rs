@@ -58,6 +58,8 @@ pub(super) struct NodeReport {
     pub trouble: Option<String>,
     /// Says why this replica cannot sync. That need not stop other work.
     pub failing_sync: Option<String>,
+    /// Says why this primary has slots but does not serve them.
+    pub outage: Option<String>,
     /// The slots of a primary with their sizes, or `None` while it measures them.
     pub slot_bytes: Option<Vec<(u16, u64)>>,
 }
@@ -214,6 +216,9 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         wants_to_leave: cluster.shape.wants_to_leave.load(Ordering::Relaxed),
         trouble: trouble(cluster, &view),
         failing_sync: failing_sync(cluster, &view),
+        outage: (view.is_primary() && !slots.is_empty() && !cluster.routing.is_up(&engine.config, &view))
+            .then(|| cluster.down_reason(&engine.config, &view))
+            .flatten(),
         slot_bytes: sizes.map(|sizes| slots.iter().zip(sizes).collect()),
     })
 }
