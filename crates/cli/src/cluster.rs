@@ -72,7 +72,9 @@ fn perform(tool: &ClusterTool) -> Result<Report> {
     let status = client.status()?;
     let (change, consent) = match &tool.action {
         ClusterAction::Status { wait: false } => return Ok(report::status(status)),
-        ClusterAction::Status { wait: true } => return change::wait(client, &[], false).map(report::status),
+        ClusterAction::Status { wait: true } => {
+            return change::wait(client, &[], false, change::NEW_NODES_TIMEOUT).map(report::status);
+        }
         ClusterAction::Events => return Ok(report::events(&client.json::<Vec<_>>(&["EVENTS"])?)),
         ClusterAction::UpgradeCheck => return Ok(upgrade::check(&status)),
         ClusterAction::Pause => {

@@ -24,7 +24,7 @@ pub struct ClusterTool {
 pub enum ClusterAction {
     /// Show the shards, the nodes, the work in progress, and which single failure would hurt.
     Status {
-        /// First wait until the cluster has nothing left to do. Fail if it cannot reach its shape.
+        /// First wait until the cluster has nothing left to do. Fail if it stays blocked for ten minutes.
         #[arg(long)]
         wait: bool,
     },

@@ -12,6 +12,8 @@ use super::{Report, Result, report};
 
 /// How long the cluster may be blocked before the tool gives up. A failover or a restart blocks it briefly.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long `status --wait` lets the cluster be blocked. New nodes may first need a machine, an image and a volume.
+pub const NEW_NODES_TIMEOUT: Duration = Duration::from_secs(600);
 /// Interval between progress lines while they do not change.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -66,7 +68,12 @@ impl Change {
             (self.apply)(client)?;
             text = "Accepted. 'holdfast cluster status --wait' shows the progress.".to_owned();
             if !consent.no_wait {
-                let status = wait(client, &self.leaving, self.plan.blocked.is_some())?;
+                let status = wait(
+                    client,
+                    &self.leaving,
+                    self.plan.blocked.is_some(),
+                    BLOCKED_TIMEOUT,
+                )?;
                 text = format!("Done. {}", report::summary(&status));
                 json["status"] = status.json;
             }
@@ -81,7 +88,12 @@ impl Change {
 
 /// Prints the progress until the nodes in `leaving` are gone or, without any, until the cluster has nothing left to do.
 /// With `may_end_blocked`, the cluster need not reach its shape.
-pub fn wait(client: &mut ClusterClient<'_>, leaving: &[String], may_end_blocked: bool) -> Result<Status> {
+pub fn wait(
+    client: &mut ClusterClient<'_>,
+    leaving: &[String],
+    may_end_blocked: bool,
+    blocked_timeout: Duration,
+) -> Result<Status> {
     let start = Instant::now();
     let (mut worked_at, mut shown_at, mut shown) = (start, start, String::new());
     loop {
@@ -103,7 +115,7 @@ pub fn wait(client: &mut ClusterClient<'_>, leaving: &[String], may_end_blocked:
             }
             State::Working | State::Off | State::Steady | State::Blocked => {}
         }
-        if worked_at.elapsed() > BLOCKED_TIMEOUT {
+        if worked_at.elapsed() > blocked_timeout {
             return Err(format!("The work is not complete. {}", report::summary(&status)));
         }
         let line = report::progress(&status);
