@@ -52,7 +52,13 @@ pub fn read(
         .take_while(|piece| piece.start <= end)
         .enumerate()
     {
-        progress.show(|| format!("{activity}: {done} of {} log segments", chain.pieces.len()));
+        progress.show(|| {
+            format!(
+                "{activity}: {done} of {} log segments of shard {:08x}",
+                chain.pieces.len(),
+                chain.base.shard >> 32
+            )
+        });
         let (mut header, log) = source.read_segment(&piece.segment)?;
         let range =
             (piece.start - header.name.start) as usize..(piece.end.min(end) - header.name.start) as usize;
