@@ -127,6 +127,17 @@ def drained_machine():
     assert machine not in machines()
 
 
+def upgrade_without_a_node():
+    """An upgrade leaves a node alone that was drained and stopped."""
+    run(*UP, "--wait", "--scale", "extra=0")
+    run(*UP, "--wait", "--scale", "extra=1")
+    wait_until("there is a spare", lambda: len(machines()) == 7)
+    run("docker-compose", "exec", "-T", "node-2", "holdfast", "cluster", "drain", "node-1", "--yes")
+    run("docker-compose", "stop", "node-1")
+    operate("deploy/compose-upgrade", "cluster")
+    assert "node-1" not in run("docker-compose", "ps", "--services")
+
+
 def down_and_up():
     """A plain `up` starts no extra nodes, so `down` must move their data to the others."""
     global shard_count
@@ -159,7 +170,8 @@ def failed_shrink():
     operate(*UP, "--scale", "extra=2")
 
 
-STEPS = [grow, shrink, rolling_upgrade, lost_volume, lost_machine, drained_machine, down_and_up, shrink_one_by_one, failed_shrink]
+STEPS = [grow, shrink, rolling_upgrade, lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up,
+         shrink_one_by_one, failed_shrink]
 
 # The times suit a busy machine with two cores.
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old", FAILOVER_TIME_MS="5000", PRIMARY_WAIT_TIME_MS="60000")
