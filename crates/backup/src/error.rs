@@ -62,6 +62,10 @@ pub fn transient(reason: impl Display) -> BackupError {
     BackupError::Transient(reason.to_string())
 }
 
+/// The reason why a tool that has keys refuses a plain file.
+pub const NOT_ENCRYPTED: &str =
+    "it is not encrypted, so it may be forged. If encryption was off at that time, add --allow-unencrypted";
+
 #[cfg(test)]
 mod tests {
     use super::{BackupError, transient};
@@ -74,7 +78,3 @@ mod tests {
         assert!(matches!(BackupError::from(plain), BackupError::Failed(_)));
     }
 }
-
-/// The reason why a tool that has keys refuses a plain file.
-pub const NOT_ENCRYPTED: &str =
-    "it is not encrypted, so it may be forged. If encryption was off at that time, add --allow-unencrypted";
