@@ -165,7 +165,7 @@ pub struct World {
     pub seeded_bug: Option<fn(&mut Envelope)>,
     pub disk_us: (u64, u64),
     pub refusals: Vec<String>,
-    /// Nodes that have received a manual failover request from a replica.
+    /// Nodes that have received a manual failover request from a replica or from their primary.
     pub failover_requested: BTreeSet<usize>,
     /// Number of seed nodes (`cluster-seeds`). The first machines act as seeds, and every node knows their host names.
     /// When seeds are used, a node does not know its own address, and that address may change.
@@ -665,9 +665,8 @@ impl World {
                 | ConsensusEvent::Restored
                 | ConsensusEvent::Abstaining
                 | ConsensusEvent::Readable(_)
-                | ConsensusEvent::JoinUnanswered { .. }
-                | ConsensusEvent::Offer { .. } => {}
-                ConsensusEvent::ManualFailover { .. } => {
+                | ConsensusEvent::JoinUnanswered { .. } => {}
+                ConsensusEvent::ManualFailover { .. } | ConsensusEvent::Offer { .. } => {
                     self.failover_requested.insert(node);
                 }
             }

@@ -626,3 +626,21 @@ fn the_traffic_returns_to_normal_after_a_broken_link() {
         }
     }
 }
+
+#[test]
+fn a_primary_reaches_a_replica_that_has_restarted_at_another_address() {
+    for seed in 1..=5 {
+        let mut world = replicated(formed(seed, 3));
+        world.kill(1);
+        world.run(2 * SECOND);
+        world.input(0, ConsensusInput::StepDown);
+        world.run(2 * SECOND);
+        assert_eq!(world.leader(), Some(2), "seed {seed}");
+        world.machines[1].moves += 1;
+        world.start(1);
+        world.run(5 * SECOND);
+        world.input(0, ConsensusInput::Offer { to: world.id(1) });
+        world.run(SECOND);
+        assert!(world.failover_requested.contains(&1), "seed {seed}");
+    }
+}

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{
     Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected,
 };
@@ -229,6 +230,7 @@ impl ConsensusEngine {
                 self.members = members_of(&state);
                 self.serving.restored(&state);
                 self.state = Arc::new(state);
+                self.adopt_addresses(|_| true);
                 self.proposals
                     .skipped(&self.state, self.meta.raft_id, &mut self.out);
                 self.view_stale = true;
@@ -323,8 +325,8 @@ impl ConsensusEngine {
                 }
                 ClusterChange::Slots { .. } | ClusterChange::Promoted { .. } => self.status_due = true,
                 ClusterChange::FeatureLevel(level) => self.require_level(*level),
-                ClusterChange::Moved(_)
-                | ClusterChange::Voters
+                ClusterChange::Moved(id) => self.adopt_addresses(|node| node == id),
+                ClusterChange::Voters
                 | ClusterChange::Marks
                 | ClusterChange::InSync(_)
                 | ClusterChange::History(_)
@@ -344,6 +346,20 @@ impl ConsensusEngine {
         });
         if !state.nodes.contains_key(&self.meta.node) {
             self.gone = Some(index);
+        }
+    }
+
+    /// Replaces the learned addresses of some members with those in the cluster state. Two followers rarely exchange
+    /// messages, so they would keep an old address. The leader's links always have the newest ones.
+    fn adopt_addresses(&mut self, is_wanted: impl Fn(&NodeId) -> bool) {
+        for node in self.state.nodes.values().filter(|node| is_wanted(&node.id)) {
+            if self.leadership.is_none()
+                && node.raft_id != self.contact.leader
+                && !node.endpoint.ip.is_empty()
+                && let Some(learned) = self.learned.get_mut(&node.raft_id)
+            {
+                learned.clone_from(&node.endpoint);
+            }
         }
     }
 
