@@ -696,10 +696,10 @@ impl ConsensusEngine {
         self.forgotten(index);
     }
 
-    /// Replaces the seeds. If the first one changes, another node may be the one that creates the cluster.
+    /// Replaces the seeds, but keeps `rejoins_on_restart`. If the first one changes, another node may create the cluster.
     pub(super) fn set_seeds(&mut self, seeds: Seeds) {
         self.founder &= seeds.at.first() == self.config.seeds.at.first();
-        self.config.seeds = seeds;
+        (self.config.seeds.at, self.config.seeds.known) = (seeds.at, seeds.known);
     }
 
     fn forgotten(&mut self, index: u64) {
