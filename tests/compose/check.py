@@ -71,10 +71,7 @@ def wait_for_writes():
 def install():
     operate(*UP, "--wait")
     wait_until_healthy()
-    for name, node in machines().items():
-        if node["role"] == "primary":
-            # Each primary redirects the keys of the others.
-            attempt(*cli(name.removeprefix("node-")), "--pipe", stdin=SEED)
+    run(*cli(2, "_STANDALONE"), "--pipe", stdin=SEED)
     writer.start()
 
 

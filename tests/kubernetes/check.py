@@ -132,9 +132,7 @@ def install():
     run("kubectl", "run", "writer", f"--image={IMAGE}:old", "--env=REDISCLI_AUTH=secret",
         '--overrides={"spec": {"nodeName": "n2"}}', "--command", "--", "bash", "-c", WRITE)
     run("kubectl", "wait", "--for=condition=Ready", "pod/writer", f"--timeout={TIMEOUT_S}s")
-    for primary, *_ in shards():
-        # Each primary redirects the keys of the others.
-        attempt(*cli(primary), "--pipe", stdin=SEED)
+    run(*cli(f"{NAME}-0"), "-p", "6380", "--pipe", stdin=SEED)
 
 
 def zones():
