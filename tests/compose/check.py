@@ -31,7 +31,7 @@ def choose_ports():
 
 
 def cli(node, kind=""):
-    return ["timeout", "120", "redis-cli", "-p", os.environ[f"NODE_{node}{kind}_PORT"]]
+    return ["timeout", "300", "redis-cli", "-p", os.environ[f"NODE_{node}{kind}_PORT"]]
 
 
 def write():

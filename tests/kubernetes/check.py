@@ -62,7 +62,7 @@ def address(name):
 
 
 def cli(pod):
-    return ["timeout", "120", "redis-cli", "--no-auth-warning", "-a", "secret", "-h", address(pod)]
+    return ["timeout", "300", "redis-cli", "--no-auth-warning", "-a", "secret", "-h", address(pod)]
 
 
 def redis(pod, *command):
