@@ -9,7 +9,7 @@ ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
-# Puts the binary into target/release.
+# Puts the binary into target/release-lto.
 ARG BUILD_COMMAND=deploy/build-binary
 # The commit for --version. It is needed only if the build context has no .git directory.
 ARG HOLDFAST_GIT_SHA
@@ -43,7 +43,7 @@ RUN set -eu; \
     done
 COPY deploy/docker/ /usr/local/bin/
 COPY LICENSE deploy/licenses/THIRD-PARTY /usr/share/doc/holdfast/
-COPY --from=build /src/target/release/holdfast /usr/local/bin/
+COPY --from=build /src/target/release-lto/holdfast /usr/local/bin/
 # As in the Redis image, protected mode is off and the container network controls access to the port.
 # /dev/shm is writable even if the root file system is read-only.
 ENV HOLDFAST_DEFAULTS="protected-mode no" HOLDFAST_HEALTH_FILE=/dev/shm/holdfast-health

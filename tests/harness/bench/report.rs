@@ -26,7 +26,7 @@ impl Report {
     /// Renders the whole report as Markdown.
     pub fn to_markdown(&self) -> String {
         let mut text = String::from("# Benchmarks\n\n");
-        text.push_str("Written by `cargo run --release -p holdfast-tests --bin bench -- report`. Ratios are Holdfast / Redis in the same\n");
+        text.push_str("Written by `cargo run --profile release-lto -p holdfast-tests --bin bench -- report`. Ratios are Holdfast / Redis in the same\n");
         text.push_str("run; below 1 is better for CPU and memory. Absolute figures apply only to this machine and run.\n");
         if !self.memory.is_empty() {
             text.push_str(&format!("{}\n{}", self.memory_table(), machine()));
