@@ -8,14 +8,24 @@
 ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
+# The workspace with empty crates. It changes only if the dependencies or the build's settings do.
+FROM ${BUILD_IMAGE} AS skeleton
+WORKDIR /src
+COPY . .
+RUN deploy/copy-skeleton /skeleton
+
 FROM ${BUILD_IMAGE} AS build
 # Puts the binary into target/release-lto.
 ARG BUILD_COMMAND=deploy/build-binary
+WORKDIR /src
+# These two layers compile the dependencies. Docker's cache keeps them when the source changes, with or without BuildKit.
+COPY --from=skeleton /skeleton .
+RUN eval "${BUILD_COMMAND}"
 # The commit for --version. It is needed only if the build context has no .git directory.
 ARG HOLDFAST_GIT_SHA
-WORKDIR /src
 COPY . .
-RUN eval "${BUILD_COMMAND}"
+# Cargo compares modification times, and the real sources may be older than the empty crates' output.
+RUN find . -path './crates/*.rs' -exec touch {} + && eval "${BUILD_COMMAND}"
 
 FROM ${RUNTIME_IMAGE}
 # Backups to S3 need the CA certificates.

@@ -14,9 +14,10 @@ use crate::wait::wait_until;
 
 const INSTALL_HINT: &str = "apt-get install docker.io docker-compose mmdebstrap, and start the engine";
 /// The files that determine the image, in addition to the binary.
-const CONTEXT_FILES: [&str; 5] = [
+const CONTEXT_FILES: [&str; 6] = [
     "Dockerfile",
     "deploy/build-image",
+    "deploy/copy-skeleton",
     "LICENSE",
     "deploy/docker",
     "deploy/licenses",

@@ -142,3 +142,51 @@ fn the_health_check_of_sentinel_uses_its_tls_port() -> Result<()> {
     let (options, image) = ([&mount, "--health-interval=2s"], &Images::get()?.server);
     Container::start("sentinel-tls", &options, image, &["sh", "-c", script])?.wait_until_healthy()
 }
+
+/// Replaces the compiler with a command that records each of its runs.
+#[test]
+#[ignore = "needs Docker"]
+fn only_a_changed_manifest_compiles_the_dependencies_again() -> Result<()> {
+    let (context, base) = (tempfile::tempdir()?, &Images::get()?.base);
+    run(Command::new("cp")
+        .current_dir(repository())
+        .args([
+            "-r",
+            "--parents",
+            "Dockerfile",
+            "deploy/copy-skeleton",
+            "crates/resp",
+        ])
+        .arg(context.path()))?;
+    let content = format!("changed by process {}", std::process::id());
+    let mut ids = Vec::new();
+    let mut build_after_writing = |file: &str| {
+        fs::write(context.path().join("crates/resp").join(file), &content)?;
+        ids.push(run(Command::new("docker")
+            .env("DOCKER_BUILDKIT", "0")
+            .args(["build", "--quiet", "--target=build"])
+            .arg(format!("--build-arg=BUILD_IMAGE={base}"))
+            .arg(format!("--build-arg=RUNTIME_IMAGE={base}"))
+            .arg("--build-arg=BUILD_COMMAND=date +%s%N >>/runs")
+            .arg(context.path()))?);
+        let runs = docker(&[
+            "run",
+            "--rm",
+            "--network=none",
+            &ids[ids.len() - 1],
+            "cat",
+            "/runs",
+        ])?;
+        anyhow::Ok(runs.lines().map(str::to_owned).collect::<Vec<_>>())
+    };
+    let runs = ["src/lib.rs", "src/new.rs", "Cargo.toml"].map(&mut build_after_writing);
+    for id in ids {
+        let _may_be_shared = docker(&["rmi", &id]);
+    }
+    let [first, new_source, new_manifest] = runs;
+    let (first, new_source) = (first?, new_source?);
+    assert_eq!(first[0], new_source[0], "the dependencies come from the cache");
+    assert_ne!(first[1], new_source[1]);
+    assert_ne!(first[0], new_manifest?[0]);
+    Ok(())
+}
