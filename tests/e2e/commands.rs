@@ -4,7 +4,7 @@ mod admission;
 mod arrays;
 mod client_memory;
 mod client_suites;
-mod common_clients;
+pub mod common_clients;
 mod concurrency;
 mod differential;
 mod dump_and_restore;

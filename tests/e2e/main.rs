@@ -11,6 +11,7 @@ mod benchmarks;
 mod cluster;
 mod cold_values;
 mod commands;
+mod demo;
 mod deploy;
 mod docs;
 mod persistence;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser};
 
 use crate::cluster::ClusterTool;
+use crate::demo::DemoOptions;
 
 /// A tool with its arguments.
 #[derive(Debug, Parser)]
@@ -16,6 +17,11 @@ pub enum Tool {
     CheckAof(CheckAof),
     /// Show the state of a cluster, and add, drain or replace its nodes.
     Cluster(Box<ClusterTool>),
+    /// Run a temporary cluster on this machine, and try failovers. Its data is deleted when it stops.
+    ///
+    /// On a terminal, it has a prompt, and a writer that counts lost writes. Without a terminal, it prints its addresses
+    /// as one line of JSON, takes the prompt's commands on standard input, and runs until SIGINT or SIGTERM.
+    Demo(DemoOptions),
     /// Encrypt a file or an AOF directory with the first key in the key file.
     Encrypt(Convert),
     /// Decrypt a file or an AOF directory.

@@ -7,6 +7,7 @@
 //! | `encrypt`, `decrypt`, `generate-key` | [`convert`] |
 //! | `completions SHELL`, `man-pages DIRECTORY` | [`manual`] |
 //! | `cluster SUBCOMMAND` | [`cluster`] |
+//! | `demo` | [`demo`] |
 //! | `healthcheck` | [`healthcheck`] |
 //! | `recover-cluster FILE` | [`recover_cluster`] |
 //!
@@ -22,6 +23,7 @@ mod check_rdb;
 mod cli;
 mod cluster;
 mod convert;
+mod demo;
 mod files;
 mod healthcheck;
 mod log_keys;
@@ -47,6 +49,7 @@ pub const TOOLS: &[&str] = &[
     "check-rdb",
     "check-aof",
     "cluster",
+    "demo",
     "encrypt",
     "decrypt",
     "generate-key",
@@ -75,13 +78,14 @@ pub fn run(args: &[OsString], parts: fn() -> ManualParts) -> Option<ExitCode> {
             });
         }
     };
-    let mut out = io::stdout().lock();
+    let mut out = io::stdout();
     let done = match tool {
         Tool::Completions { shell } => manual::print_completions(&parts(), shell, &mut out),
         Tool::ManPages { directory } => manual::write_man_pages(&parts(), &directory),
         Tool::CheckRdb(options) => check_rdb::run(&options, &mut out),
         Tool::CheckAof(options) => check_aof::run(&options, &mut io::stdin().lock(), &mut out),
         Tool::Cluster(options) => cluster::run(&options, &mut out),
+        Tool::Demo(options) => demo::run(&options),
         Tool::Encrypt(options) => convert::encrypt(&options, &mut out),
         Tool::Decrypt(options) => convert::decrypt(&options, &mut out),
         Tool::GenerateKey(options) => convert::generate_key(&options, &mut out),

@@ -170,7 +170,7 @@ fn a_client_that_asks_sentinels_follows_the_primary() -> Result<()> {
 
 /// Returns a Python interpreter with redis-py installed. Its virtual environment is created in the target directory on
 /// first use.
-fn python_with_redis() -> Result<PathBuf> {
+pub fn python_with_redis() -> Result<PathBuf> {
     let _creating = holdfast_tests::machine_lock::acquire("venv")?;
     let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join("venv");
     let python = venv.join("bin/python");
