@@ -31,13 +31,15 @@ const DEFAULT_SEEDS: u64 = 300;
 const SEEDS_PER_BUG: u64 = 3000;
 /// Seeds that find the rare bugs. They are tried first, only to save time. The test prints the current ones.
 const KNOWN_SEEDS: &[(Bug, u64)] = &[
-    (Bug::VerdictIsNotLogged, 727),
-    (Bug::DrainedSkipsGate, 277),
-    (Bug::ReplySkipsLease, 417),
-    (Bug::AbortSkipsLease, 756),
-    (Bug::ConfirmSkipsLease, 697),
-    (Bug::AnswerSkipsLease, 509),
-    (Bug::RecordOmitsSharedHolds, 252),
+    (Bug::ReleaseIgnoresLostHolds, 163),
+    (Bug::GrantOmitsTerm, 144),
+    (Bug::VerdictIsNotLogged, 140),
+    (Bug::DrainedSkipsGate, 404),
+    (Bug::ReplySkipsLease, 284),
+    (Bug::AbortSkipsLease, 240),
+    (Bug::AnswerSkipsLease, 60),
+    (Bug::RecordOmitsSharedHolds, 1568),
+    (Bug::NoLimitOnGated, 103),
 ];
 
 #[test]

@@ -383,8 +383,10 @@ fn deleted_users_are_remembered_until_others_need_the_room() {
         rules: Some(bytes::Bytes::from_static(rules.as_bytes())),
     };
     apply(&mut state, &acl("gone".into(), "")).unwrap();
+    // The function `apply` would copy and check the whole state for each user.
     for n in 1..MAX_BLOBS {
-        apply(&mut state, &acl(format!("user{n}"), "on")).unwrap();
+        let entry = acl(format!("user{n}"), "on");
+        state.apply(state.index + 1, &entry).unwrap();
     }
     assert!(state.acl.contains_key(&b"gone"[..]));
     apply(&mut state, &acl("last".into(), "on")).unwrap();

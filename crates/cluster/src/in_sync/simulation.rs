@@ -532,7 +532,8 @@ impl NodeGroupSimulation {
 
 #[test]
 fn no_acknowledged_value_is_lost() {
-    let seeds = std::env::var("SIMULATION_SEEDS").map_or(1000, |seeds| seeds.parse().unwrap());
+    // Each seeded bug is found within the first 101 seeds.
+    let seeds = std::env::var("SIMULATION_SEEDS").map_or(250, |seeds| seeds.parse().unwrap());
     let (mut writes, mut failovers) = (0, 0);
     for seed in 0..seeds {
         let mut simulation = NodeGroupSimulation::new(seed as u64, None);

@@ -396,8 +396,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     };
     let sector = rest.len().min(sector as usize);
     let is_missing = rest[..sector] == empty[..sector];
-    let has_later_group = (1..rest.len()).any(|next| group(&rest[next..], id, at + next as u64).is_some());
-    Ok(Some(if has_later_group && !is_missing {
+    let has_later_group = || (1..rest.len()).any(|next| group(&rest[next..], id, at + next as u64).is_some());
+    Ok(Some(if !is_missing && has_later_group() {
         IncrementTail::Damaged(at)
     } else {
         IncrementTail::Torn(at)
