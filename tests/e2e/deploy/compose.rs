@@ -77,7 +77,7 @@ fn exercise_failover(project: &Project) -> Result<()> {
     };
     wait_until_healthy()?;
     ensure!(project.back_up("failover-2")? == "OK");
-    let [up, set] = page::block::<2>(README, "Add failover")?;
+    let [up, set] = page::block::<2>(README, "Run it with Docker Compose")?;
     ensure!(up == "docker compose --profile failover up -d --wait", "{up}");
     let set = page::substitute(set, "6400", &port.to_string())?;
     poll_slowly("the proxy has found a node", || {
