@@ -2,14 +2,17 @@
 
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
+use holdfast_tests::bench::cpu::cpu_ns;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::{wait_for, wait_until};
+use nix::sys::signal::Signal;
 
 use super::{expect, expect_pipelined, own_port, strings};
 
@@ -468,4 +471,47 @@ fn a_transaction_in_doubt_prevents_flushslots() -> Result<()> {
             "-ERR A transaction over several shards holds a key",
         )],
     )
+}
+
+/// Starts three shards, and returns a client whose write over two of them waits for a pause of the third.
+fn write_to_a_paused_shard() -> Result<(Cluster, Client)> {
+    let cluster = Cluster::start(Setup::standalone(3, 0).directive("cluster-transaction-timeout", "600000"))?;
+    let (mut client, mut paused) = (cluster.connect_standalone(0)?, own_port(&cluster, 2)?);
+    expect(&mut client, &[("MSET b 1 a 1", "+OK")])?;
+    wait_until_no_transaction_is_open(&cluster)?;
+    expect(&mut paused, &[("CLIENT PAUSE 600000 WRITE", "+OK")])?;
+    client.send(&["MSET", "b", "2", "a", "2"])?;
+    let mut reader = own_port(&cluster, 2)?;
+    reader.send(&["GET", "a"])?;
+    wait_until("the write holds its key on the paused shard", || {
+        if reader.receive_within(Duration::from_millis(1))?.is_some() {
+            reader.send(&["GET", "a"])?;
+        }
+        Ok(format!("{:?}", paused.command("CLUSTER WAITS")?).starts_with("*1"))
+    })?;
+    Ok((cluster, client))
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn a_waiting_participant_uses_no_cpu_and_resumes() -> Result<()> {
+    let (cluster, mut client) = write_to_a_paused_shard()?;
+    let pid = cluster.server(2)?.pid();
+    let (start, start_ns) = (Instant::now(), cpu_ns(pid)?);
+    ensure!(client.receive_within(Duration::from_secs(1))?.is_none());
+    // A busy machine can only lower the share of a core that the node gets.
+    let (used, elapsed) = (Duration::from_nanos(cpu_ns(pid)? - start_ns), start.elapsed());
+    ensure!(used < elapsed / 4, "{used:?} of CPU time in {elapsed:?}");
+    expect(&mut own_port(&cluster, 2)?, &[("CLIENT UNPAUSE", "+OK")])?;
+    assert_eq!(client.receive()?, Reply::ok());
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn a_waiting_participant_does_not_delay_a_shutdown() -> Result<()> {
+    let (cluster, _client) = write_to_a_paused_shard()?;
+    let server = cluster.server(2)?;
+    server.signal(Signal::SIGTERM)?;
+    wait_until("the node exits", || Ok(server.log().contains("ready to exit")))
 }

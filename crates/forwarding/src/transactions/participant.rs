@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_base_notify::Subscription;
+use holdfast_base_notify::{Notifier, Subscription};
 use holdfast_cluster_transactions::{Job, Record};
 use holdfast_commands::ctx::TimeoutReply;
 use holdfast_commands::spec::Flags;
@@ -46,6 +46,9 @@ pub(super) struct Participant {
     written_to: AtomicU64,
 }
 
+/// The reason of a part's latest wait, and its place in that reason's queue.
+type QueuePlace = Option<(WaitReason, Subscription<Arc<Notifier>>)>;
+
 /// A decoded command with its database.
 type Decoded = (u32, &'static CommandEntry, OwnedFrame);
 
@@ -83,6 +86,7 @@ impl Participant {
     pub(super) async fn read(self: Arc<Self>, job: Job, part: Bytes) {
         let engine = &self.forwarding.engine;
         let deadline = Instant::now() + engine.config.cluster_transaction_timeout();
+        let mut place = None;
         let result = loop {
             // A ticket has an empty part.
             let Ok(part) = postcard::from_bytes(&part) else {
@@ -93,7 +97,7 @@ impl Participant {
                 Ok(result) => break Ok(result.into()),
                 // The coordinator ends the request by then.
                 Err(Denial::Wait(_)) if Instant::now() > deadline || !self.is_current() => return,
-                Err(Denial::Wait(wait)) => self.sleep(wait.reason, wait.timeout_ms).await,
+                Err(Denial::Wait(wait)) => self.sleep(&mut place, wait.reason, wait.timeout_ms).await,
                 Err(denial) => break Err(denial.into_text().into()),
             }
         };
@@ -154,6 +158,7 @@ impl Participant {
             w.command.holder = None;
             true
         };
+        let mut place = None;
         while !with_worker(&mut try_commit) {
             if !self.is_current() {
                 return;
@@ -163,15 +168,19 @@ impl Participant {
             } else {
                 WaitReason::Cluster
             };
-            self.sleep(reason, None).await;
+            self.sleep(&mut place, reason, None).await;
         }
         engine
             .transactions
             .input(|primary| primary.finish(job, Ok(Bytes::new())));
     }
 
-    async fn sleep(&self, reason: WaitReason, timeout_ms: Option<u64>) {
-        let mut wakeups = Subscription::new(Arc::clone(self.forwarding.engine.waits.notifier(reason)));
+    /// Waits until the next attempt is due. The caller must keep `place` between attempts, because the first wait of a
+    /// new subscription returns at once.
+    async fn sleep(&self, place: &mut QueuePlace, reason: WaitReason, timeout_ms: Option<u64>) {
+        place.take_if(|(before, _)| *before != reason);
+        let notifier = self.forwarding.engine.waits.notifier(reason);
+        let (_, wakeups) = place.get_or_insert_with(|| (reason, Subscription::new(Arc::clone(notifier))));
         let timeout = timeout_ms.map_or(MAX_SLEEP, |ms| MAX_SLEEP.min(Duration::from_millis(ms)));
         let _either_is_fine = tokio::time::timeout(timeout, wakeups.changed()).await;
     }
