@@ -18,6 +18,7 @@ mod catalog;
 mod coordinator;
 mod error;
 mod file;
+mod in_flight;
 mod jobs;
 mod joint_cut;
 mod link;

@@ -15,10 +15,12 @@ use crate::error::{Result, failed, transient};
 use crate::file::{BackupFolder, DigestReader};
 use crate::joint_cut::{JointCut, Stage};
 use crate::progress::{BackupCounts, JobControl};
-use crate::{scan, store};
+use crate::{in_flight, scan, store};
 
 /// This node aborts its part of a backup if the coordinator does not poll within this time.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
+/// The memory of the buffers that encode, encrypt, write and verify a file, in bytes.
+const WORK_BUFFER_BYTES: u64 = 2 << 20;
 
 /// A request from the coordinator. It never contains a destination or credentials; each node uses its own.
 #[derive(Serialize, Deserialize)]
@@ -178,6 +180,7 @@ impl BackupPart {
     }
 
     fn run(&self, replication: &Replication) -> Result<BackupFile> {
+        let _buffers = in_flight::reserve(WORK_BUFFER_BYTES);
         let store = store::configured(&replication.engine.config)?;
         // Refuse to overwrite a file. If the store is unreachable, this check fails before any snapshot is started.
         if store

@@ -7,6 +7,7 @@ use std::io::{self, Cursor, Read, Write};
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_cluster_state::SlotSet;
 use holdfast_persistence::Persistence;
 use holdfast_persistence::snapshots::{self, HeaderOptions, Progress, Purpose, QueuePosition, SnapshotPoint};
@@ -22,8 +23,8 @@ use holdfast_storage::value::{Kind, ValueRef};
 use crate::archive::{self, chain::LogBase};
 use crate::error::{BackupError, Result, failed, transient};
 use crate::joint_cut::JointCut;
-use crate::marker;
 use crate::progress::JobControl;
+use crate::{in_flight, marker};
 
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 32;
@@ -31,7 +32,7 @@ const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Creates the queue through which the scan sends the file. Each chunk is sent as `Some`. A final `None` means that the
 /// file is complete.
-pub fn queue() -> (SyncSender<Option<Vec<u8>>>, ScanOutput) {
+pub fn queue() -> (SyncSender<Option<Bytes>>, ScanOutput) {
     let (sender, receiver) = mpsc::sync_channel(QUEUED_CHUNKS);
     (
         sender,
@@ -49,7 +50,7 @@ pub fn run(
     keys: Option<&KeyRing>,
     control: &JobControl,
     cut: &JointCut,
-    sender: SyncSender<Option<Vec<u8>>>,
+    sender: SyncSender<Option<Bytes>>,
 ) -> Result<(SlotSet, u64, Option<LogBase>)> {
     let persistence = &*replication.persistence;
     let claim = persistence
@@ -121,7 +122,7 @@ struct BackupScan<'a> {
     persistence: &'a Persistence,
     control: &'a JobControl,
     is_archived: bool,
-    sender: SyncSender<Option<Vec<u8>>>,
+    sender: SyncSender<Option<Bytes>>,
 }
 
 impl BackupScan<'_> {
@@ -154,7 +155,7 @@ impl BackupScan<'_> {
         }
     }
 
-    fn send(&self, mut chunk: Option<Vec<u8>>) -> Result<()> {
+    fn send(&self, mut chunk: Option<Bytes>) -> Result<()> {
         while !self.persistence.snapshots.is_cancelled() {
             match self.sender.try_send(chunk) {
                 Ok(()) => return Ok(()),
@@ -174,7 +175,8 @@ fn cancelled() -> BackupError {
 impl Write for &BackupScan<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        self.send(Some(chunk.to_vec())).map_err(io::Error::other)?;
+        self.send(Some(in_flight::hold(chunk.to_vec())))
+            .map_err(io::Error::other)?;
         Ok(chunk.len())
     }
 
@@ -185,9 +187,9 @@ impl Write for &BackupScan<'_> {
 
 /// The reading end of the queue. If the scan fails, reading returns an error, so a partial file is never stored.
 pub struct ScanOutput {
-    receiver: Receiver<Option<Vec<u8>>>,
+    receiver: Receiver<Option<Bytes>>,
     /// The chunk that is being read, or `None` once the whole file has been read.
-    chunk: Option<Cursor<Vec<u8>>>,
+    chunk: Option<Cursor<Bytes>>,
 }
 
 impl ScanOutput {

@@ -1,6 +1,7 @@
 //! HF.BACKUP and `holdfast restore`, including the commands in docs/operations/backups.md.
 
 mod cluster;
+mod memory;
 mod restore;
 mod s3;
 mod single;

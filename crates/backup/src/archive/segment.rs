@@ -15,6 +15,7 @@ use holdfast_persistence_files::encryption::{AllowedEnd, DecryptReader, EncryptW
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NOT_ENCRYPTED, Result, failed};
+use crate::in_flight;
 use crate::store::BackupStore;
 
 /// Segments are listed and kept this much longer than needed, because the clocks of the nodes differ.
@@ -146,8 +147,8 @@ impl Segment {
                 out.end()?;
             }
         }
-        let name = &self.header.name;
-        store.write(&folder(name.end_ms), &name.file(), &mut content.as_slice())
+        let (name, content) = (&self.header.name, in_flight::hold(content));
+        store.write(&folder(name.end_ms), &name.file(), &mut &content[..])
     }
 
     fn compress(&self, out: &mut dyn Write) -> Result<()> {

@@ -10,20 +10,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_base_threads::control::block_on;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path;
-use object_store::{ClientOptions, ListResult, MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{
+    ClientOptions, ListResult, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
+};
 
 use super::{BackupStore, StoreOptions};
 use crate::error::{BackupError, Result, failed};
-use crate::trust;
+use crate::{in_flight, trust};
 
 /// Number of bytes requested per download request. It is also the initial part size of a multipart upload.
 const PART_BYTES: u64 = 8 << 20;
+/// A part is read in pieces of this many bytes, so that a small file needs little memory.
+const PIECE_BYTES: u64 = 256 << 10;
 /// S3's limit on the parts of one upload.
 const MAX_PARTS: u64 = 10_000;
 /// Each time this many parts have been uploaded, the part size grows by [`PART_BYTES`]. This lets an 800 GiB file fit
@@ -115,8 +120,8 @@ impl BackupStore for CloudStore {
 
     fn write(&self, folder: &str, file: &str, content: &mut dyn Read) -> Result<()> {
         let (path, part) = (self.path(folder, file), read_part(content, PART_BYTES)?);
-        if (part.len() as u64) < PART_BYTES {
-            block_on(self.objects.put(&path, part.into()))?;
+        if (part.content_length() as u64) < PART_BYTES {
+            block_on(self.objects.put(&path, part))?;
             return Ok(());
         }
         let mut upload = block_on(self.objects.put_multipart(&path))?;
@@ -131,6 +136,7 @@ impl BackupStore for CloudStore {
             path: self.path(folder, file),
             left: 0..bytes,
             part: Cursor::default(),
+            charge: MemoryCharge::default(),
         }))
     }
 
@@ -233,11 +239,15 @@ impl HttpConnector for Connector {
 }
 
 /// Uploads `part` and the rest of `content`, then completes the upload.
-fn upload_parts(upload: &mut dyn MultipartUpload, mut part: Vec<u8>, content: &mut dyn Read) -> Result<()> {
+fn upload_parts(
+    upload: &mut dyn MultipartUpload,
+    mut part: PutPayload,
+    content: &mut dyn Read,
+) -> Result<()> {
     for number in 1..=MAX_PARTS {
-        block_on(upload.put_part(part.into()))?;
+        block_on(upload.put_part(part))?;
         part = read_part(content, PART_BYTES * (1 + number / PARTS_PER_SIZE))?;
-        if part.is_empty() {
+        if part.content_length() == 0 {
             block_on(upload.complete())?;
             return Ok(());
         }
@@ -245,11 +255,16 @@ fn upload_parts(upload: &mut dyn MultipartUpload, mut part: Vec<u8>, content: &m
     Err(failed("the file is too large for the store"))
 }
 
-fn read_part(content: &mut dyn Read, bytes: u64) -> io::Result<Vec<u8>> {
-    let mut part = Vec::new();
-    content.take(bytes).read_to_end(&mut part)?;
-    part.shrink_to_fit();
-    Ok(part)
+/// Reads `bytes` bytes, or fewer at the end of `content`.
+fn read_part(content: &mut dyn Read, bytes: u64) -> io::Result<PutPayload> {
+    let (mut content, mut pieces) = (content.take(bytes), Vec::new());
+    loop {
+        let mut piece = Vec::with_capacity(PIECE_BYTES as usize);
+        if (&mut content).take(PIECE_BYTES).read_to_end(&mut piece)? == 0 {
+            return Ok(pieces.into_iter().collect());
+        }
+        pieces.push(in_flight::hold(piece));
+    }
 }
 
 /// Reads an object one range at a time.
@@ -259,6 +274,7 @@ struct Download<'a> {
     /// The offsets that have not been requested yet.
     left: Range<u64>,
     part: Cursor<Bytes>,
+    charge: MemoryCharge,
 }
 
 impl Read for Download<'_> {
@@ -266,8 +282,11 @@ impl Read for Download<'_> {
         if self.part.position() == self.part.get_ref().len() as u64 && !self.left.is_empty() {
             self.part = Cursor::default();
             let end = self.left.end.min(self.left.start + PART_BYTES);
+            // The client may hold a range twice: as it has arrived, and in one piece.
+            self.charge.set(2 * (end - self.left.start));
             let part = block_on(self.store.objects.get_range(&self.path, self.left.start..end));
             self.part = Cursor::new(part.map_err(|error| io::Error::other(BackupError::from(error)))?);
+            self.charge.set(end - self.left.start);
             self.left.start = end;
         }
         self.part.read(buffer)
