@@ -19,6 +19,7 @@ use crate::compress::Dictionary;
 use crate::files::{AofNeed, file_name};
 use crate::segment::{Secrets, Segment};
 use crate::tier::Tier;
+use crate::writer::Disk;
 
 /// The segments to which a new base may refer. They are synced, and are not removed while this value exists.
 #[derive(Debug, Default)]
@@ -136,8 +137,17 @@ impl Tier {
         if ids.is_empty() && disk.has_retained() {
             disk.record_need(AofNeed::Maybe);
         }
+        // Remove what an interrupted replacement has left before this one adds to it, so that crashes cannot fill the disk.
+        for id in disk.take_leftovers(AofNeed::Maybe) {
+            disk.remove_file(id);
+        }
+        let old = disk.retained_ids();
+        let (added, released) = (difference(&ids, &old), difference(&old, &ids));
         disk.retain(|id, is_retained| is_retained || ids.contains(&id));
+        disk.mark(&[&added[..], &released].concat(), AofNeed::Maybe);
         install()?;
+        disk.mark(&ids, AofNeed::Yes);
+        disk.mark(&released, AofNeed::No);
         disk.retain(|id, _| ids.contains(&id));
         disk.record_need(if ids.is_empty() { AofNeed::No } else { AofNeed::Yes });
         Ok(())
@@ -162,7 +172,7 @@ impl Tier {
                 format!(
                     "it needs the file {} in tier-dir: {error}. Set dir and tier-dir as they were when the file was written. If \
                      tier-dir is lost, remove the append only file, and restore from a replica or a backup",
-                    file_name(entry.id)
+                    file_name(entry.id, AofNeed::Yes)
                 )
             })
         };
@@ -176,19 +186,29 @@ impl Tier {
         (self.disk.get()).is_some_and(|disk| !disk.leftovers.lock().is_empty())
     }
 
-    /// Removes those segments. Call this once the base of the AOF has been loaded. Returns `false`, and removes nothing,
-    /// if they belong to another base.
+    /// Removes those of the segments that no base needs. Call this once the base of the AOF has been loaded. If that
+    /// base is not the newest, the segments of the newest are set aside. The segments of an interrupted replacement stay
+    /// until the next one.
+    ///
+    /// Returns `false`, and changes nothing, if the newest base refers to segments and the loaded one does not.
     #[must_use]
     pub fn remove_leftovers(&self) -> bool {
         let Some(disk) = self.disk.get() else {
             return true;
         };
-        let is_adopted = disk.has_retained();
-        if !is_adopted && !matches!(disk.files.need(), Ok(AofNeed::No | AofNeed::Maybe)) {
+        let adopted = disk.retained_ids();
+        let is_adopted = !adopted.is_empty();
+        let is_other_base = disk.leftovers.lock().iter().any(|file| file.need == AofNeed::Yes);
+        if !is_adopted && (is_other_base || !matches!(disk.files.need(), Ok(AofNeed::No | AofNeed::Maybe))) {
             return false;
         }
-        let leftovers = std::mem::take(&mut *disk.leftovers.lock());
-        leftovers.into_iter().for_each(|id| disk.remove_file(id));
+        disk.mark(&adopted, AofNeed::Yes);
+        if is_other_base {
+            set_aside(disk, &adopted);
+        }
+        for id in disk.take_leftovers(AofNeed::No) {
+            disk.remove_file(id);
+        }
         disk.record_need(if is_adopted { AofNeed::Yes } else { AofNeed::No });
         true
     }
@@ -202,4 +222,26 @@ impl Tier {
     pub fn waits_for_new_base(&self) -> bool {
         self.disk.get().is_some_and(|disk| disk.waits_for_new_base())
     }
+}
+
+/// Saves the segments of a base that was not loaded. It may share the `adopted` ones, which a later rewrite would remove.
+fn set_aside(disk: &Disk, adopted: &[u64]) {
+    let unused = [AofNeed::Yes, AofNeed::Maybe].map(|need| disk.take_leftovers(need));
+    match disk.files.set_aside(&unused.concat(), adopted) {
+        Ok(folder) => tracing::warn!(
+            "tier-dir was last used with another append only file, which is probably newer. Its values are kept in {}. \
+             To get them back, stop the server and start it with that append only file. Otherwise delete that folder",
+            folder.display()
+        ),
+        Err(error) => tracing::error!(
+            "tier-dir was last used with another append only file, which is probably newer. Its values stay in tier-dir, \
+             because they cannot be set aside: {error}. To get them back, stop the server before the next rewrite, and \
+             start it with that append only file"
+        ),
+    }
+}
+
+/// Returns the ids that are in `these` but not in `those`.
+fn difference(these: &[u64], those: &[u64]) -> Vec<u64> {
+    these.iter().copied().filter(|id| !those.contains(id)).collect()
 }

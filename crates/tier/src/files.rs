@@ -1,6 +1,15 @@
 //! The directory of the segments. Files are read and written with `O_DIRECT` where the file system allows it, because
 //! the page cache would count toward a container's memory limit, and would cache values that are hot anyway.
 //!
+//! The name of a segment says whether the newest base of the AOF needs it, so that no lost file makes it look unused:
+//!
+//! ```text
+//! ID.segment             AofNeed::Yes
+//! ID.pending.segment     AofNeed::Maybe: the base is being replaced, and only one of the two needs it
+//! ID.temporary.segment   AofNeed::No
+//! set-aside/ID.segment   a start with another base has found it. Only the operator deletes it
+//! ```
+//!
 //! Must not know: what the files contain.
 
 use std::fmt::Debug;
@@ -10,6 +19,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::statvfs::statvfs;
 
@@ -20,14 +30,15 @@ const SECTOR_BYTES: usize = 512;
 /// The most bytes in one write call.
 const MAX_WRITE_BYTES: usize = 2 << 20;
 const EXTENSION: &str = "segment";
+const SET_ASIDE_FOLDER: &str = "set-aside";
 /// Stores [`AofNeed`]: the file is missing, empty, or has this text.
 const MARKER_FILE: &str = "needed-by-aof";
 const MARKER_TEXT: &str = "The append only file refers to the segments in this directory.\n";
 
-/// Whether the base of the AOF refers to segments.
+/// Whether the base of the AOF refers to a segment or, for the directory, to any segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AofNeed {
-    /// It does not, so the next start removes them.
+    /// It does not.
     No,
     /// A base that does is replacing one that does not, or the reverse.
     Maybe,
@@ -35,17 +46,33 @@ pub enum AofNeed {
     Yes,
 }
 
+/// Describes the file of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredSegment {
+    /// The id of the segment.
+    pub id: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    /// What [`SegmentFiles::mark`] has recorded.
+    pub need: AofNeed,
+}
+
 /// A place for segments. Tests implement this trait to inject faults.
 pub trait SegmentFiles: Debug + Send + Sync {
-    /// Creates an empty file.
+    /// Creates an empty file that no base needs.
     ///
     /// # Errors
     /// Returns the error of the file system, as do the other methods.
     fn create(&self, id: u64) -> io::Result<Box<dyn SegmentFile>>;
-    /// Opens an existing file for reading. Fails if it has fewer than `min_bytes`.
+    /// Opens an existing file for reading, even if it was set aside. Fails if it has fewer than `min_bytes`.
     fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>>;
-    /// Returns the ids and the sizes in bytes of all files.
-    fn list(&self) -> io::Result<Vec<(u64, u64)>>;
+    /// Returns all files, except those that were set aside.
+    fn list(&self) -> io::Result<Vec<StoredSegment>>;
+    /// Records durably whether the base of the AOF needs these files.
+    fn mark(&self, ids: &[u64], need: AofNeed) -> io::Result<()>;
+    /// Keeps the files of another base where only [`Self::open`] finds them, and returns that place. The files `unused`
+    /// move there. The files `shared` also stay in use.
+    fn set_aside(&self, unused: &[u64], shared: &[u64]) -> io::Result<PathBuf>;
     /// Returns what [`Self::set_need`] has recorded.
     fn need(&self) -> io::Result<AofNeed>;
     /// Records `need` for the next start. Unless it is `No`, the names of all files are durable when this returns.
@@ -77,7 +104,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Creates the directory if needed, locks it, and removes the segments of an earlier run unless they are needed.
+    /// Creates the directory if needed, locks it, and removes the segments of an earlier run if no AOF can need any.
     ///
     /// # Errors
     /// Fails if another server uses the directory, or if it is not writable.
@@ -93,27 +120,80 @@ impl Directory {
         let segments = directory.list()?;
         if segments.is_empty() {
             directory.set_need(AofNeed::No)?;
-        } else if directory.need()? == AofNeed::No {
-            segments.iter().try_for_each(|(id, _)| directory.remove(*id))?;
+        } else if directory.need()? == AofNeed::No && segments.iter().all(|file| file.need == AofNeed::No) {
+            segments.iter().try_for_each(|file| directory.remove(file.id))?;
+        }
+        let set_aside = directory.path.join(SET_ASIDE_FOLDER);
+        if set_aside.exists() {
+            tracing::warn!(
+                "{} keeps the values of another append only file. Delete it after a successful start if you no \
+                 longer need that file",
+                set_aside.display()
+            );
         }
         Ok(directory)
     }
+
+    /// Returns the current path of a segment.
+    fn find(&self, id: u64) -> io::Result<PathBuf> {
+        for path in AofNeed::ALL.map(|need| self.path.join(file_name(id, need))) {
+            if path.try_exists()? {
+                return Ok(path);
+            }
+        }
+        Err(Errno::ENOENT.into())
+    }
+
+    /// Returns the path of a segment that was set aside.
+    fn aside(&self, id: u64) -> PathBuf {
+        self.path.join(SET_ASIDE_FOLDER).join(file_name(id, AofNeed::Yes))
+    }
+
+    /// Brings back a segment that was set aside, and returns its path. It also stays there, because another base may need it.
+    fn bring_back(&self, id: u64) -> io::Result<PathBuf> {
+        let path = self.path.join(file_name(id, AofNeed::Yes));
+        fs::hard_link(self.aside(id), &path)?;
+        File::open(&self.path)?.sync_all()?;
+        Ok(path)
+    }
+}
+
+impl AofNeed {
+    const ALL: [Self; 3] = [Self::No, Self::Maybe, Self::Yes];
 }
 
 /// Returns the name of a segment's file.
-pub(crate) fn file_name(id: u64) -> String {
-    format!("{id:020}.{EXTENSION}")
+pub(crate) fn file_name(id: u64, need: AofNeed) -> String {
+    match need {
+        AofNeed::No => format!("{id:020}.temporary.{EXTENSION}"),
+        AofNeed::Maybe => format!("{id:020}.pending.{EXTENSION}"),
+        AofNeed::Yes => format!("{id:020}.{EXTENSION}"),
+    }
+}
+
+/// Reverses [`file_name`].
+fn parse_name(name: &str) -> Option<(u64, AofNeed)> {
+    let id = name.split_once('.')?.0.parse().ok()?;
+    let need = AofNeed::ALL
+        .into_iter()
+        .find(|need| name == file_name(id, *need))?;
+    Some((id, need))
 }
 
 impl SegmentFiles for Directory {
     fn create(&self, id: u64) -> io::Result<Box<dyn SegmentFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(DirectFile::boxed(options.open(self.path.join(file_name(id)))?))
+        let path = self.path.join(file_name(id, AofNeed::No));
+        Ok(DirectFile::boxed(options.open(path)?))
     }
 
     fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>> {
-        let file = File::open(self.path.join(file_name(id)))?;
+        let path = match self.find(id) {
+            Err(error) if error.kind() == ErrorKind::NotFound => self.bring_back(id),
+            found => found,
+        };
+        let file = File::open(path?)?;
         let bytes = file.metadata()?.len();
         if bytes < min_bytes {
             return Err(io::Error::other(format!("it has {bytes} of {min_bytes} bytes")));
@@ -121,19 +201,49 @@ impl SegmentFiles for Directory {
         Ok(DirectFile::boxed(file))
     }
 
-    fn list(&self) -> io::Result<Vec<(u64, u64)>> {
+    fn list(&self) -> io::Result<Vec<StoredSegment>> {
         let mut segments = Vec::new();
         for file in fs::read_dir(&self.path)? {
             let file = file?;
-            let name = file.file_name();
-            let id = name
-                .to_str()
-                .and_then(|name| name.split_once('.')?.0.parse().ok());
-            if let Some(id) = id.filter(|id| name == *file_name(*id)) {
-                segments.push((id, file.metadata()?.len()));
+            if let Some((id, need)) = file.file_name().to_str().and_then(parse_name) {
+                let bytes = file.metadata()?.len();
+                segments.push(StoredSegment { id, bytes, need });
             }
         }
         Ok(segments)
+    }
+
+    fn mark(&self, ids: &[u64], need: AofNeed) -> io::Result<()> {
+        let rename = |id: &u64| {
+            let (old, new) = (self.find(*id)?, self.path.join(file_name(*id, need)));
+            if old == new { Ok(()) } else { fs::rename(old, new) }
+        };
+        // One failure must not leave the other segments unmarked.
+        let renamed: Vec<_> = ids.iter().map(rename).collect();
+        if !ids.is_empty() {
+            File::open(&self.path)?.sync_all()?;
+        }
+        renamed.into_iter().collect()
+    }
+
+    fn set_aside(&self, unused: &[u64], shared: &[u64]) -> io::Result<PathBuf> {
+        let folder = self.path.join(SET_ASIDE_FOLDER);
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&folder)?;
+        // A segment of a base never changes, so a file that is already there has the same content.
+        for id in shared
+            .iter()
+            .chain(unused)
+            .filter(|id| !self.aside(**id).exists())
+        {
+            fs::hard_link(self.find(*id)?, self.aside(*id))?;
+        }
+        File::open(&folder)?.sync_all()?;
+        File::open(&self.path)?.sync_all()?;
+        unused.iter().try_for_each(|id| self.remove(*id))?;
+        Ok(folder)
     }
 
     fn need(&self) -> io::Result<AofNeed> {
@@ -165,7 +275,7 @@ impl SegmentFiles for Directory {
     }
 
     fn remove(&self, id: u64) -> io::Result<()> {
-        fs::remove_file(self.path.join(file_name(id)))
+        fs::remove_file(self.find(id)?)
     }
 
     #[allow(clippy::useless_conversion)] // the types have 32 bits on some systems

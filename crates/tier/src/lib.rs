@@ -28,6 +28,6 @@ mod writer;
 
 pub use cooler::{Conditions, Cooler};
 pub use durable::BaseSegments;
-pub use files::{AofNeed, Directory, SegmentFile, SegmentFiles};
+pub use files::{AofNeed, Directory, SegmentFile, SegmentFiles, StoredSegment};
 pub use stats::{DiskStatus, TierCounters, TierUsage};
 pub use tier::{Tier, TierSettings};

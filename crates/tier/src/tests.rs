@@ -20,7 +20,8 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::{
-    AofNeed, Conditions, Cooler, Directory, DiskStatus, SegmentFile, SegmentFiles, Tier, TierSettings,
+    AofNeed, Conditions, Cooler, Directory, DiskStatus, SegmentFile, SegmentFiles, StoredSegment, Tier,
+    TierSettings,
 };
 
 /// Files in memory.
@@ -59,9 +60,20 @@ impl SegmentFiles for Fake {
             .ok_or(io::ErrorKind::NotFound)?;
         self.create(id)
     }
-    fn list(&self) -> io::Result<Vec<(u64, u64)>> {
-        let files = self.0.files.lock();
-        Ok(files.iter().map(|(id, file)| (*id, file.len() as u64)).collect())
+    fn list(&self) -> io::Result<Vec<StoredSegment>> {
+        // No mark is stored, as if every rename had failed.
+        let stored = |(id, file): (&u64, &Vec<u8>)| StoredSegment {
+            id: *id,
+            bytes: file.len() as u64,
+            need: AofNeed::No,
+        };
+        Ok(self.0.files.lock().iter().map(stored).collect())
+    }
+    fn mark(&self, _: &[u64], _: AofNeed) -> io::Result<()> {
+        self.check()
+    }
+    fn set_aside(&self, _: &[u64], _: &[u64]) -> io::Result<std::path::PathBuf> {
+        Err(io::ErrorKind::Unsupported.into())
     }
     fn need(&self) -> io::Result<AofNeed> {
         self.check().map(|()| AofNeed::Maybe)
@@ -424,7 +436,8 @@ fn a_directory_reads_any_range_and_removes_only_unneeded_segments() {
     directory.set_need(AofNeed::Yes).unwrap();
     drop(directory);
     let directory = Directory::open(dir.path()).unwrap();
-    assert_eq!(directory.list().unwrap(), [(1, 12_288)]);
+    let (id, bytes, need) = (1, 12_288, AofNeed::No);
+    assert_eq!(directory.list().unwrap(), [StoredSegment { id, bytes, need }]);
     assert!(directory.open(1, 12_288).is_ok() && directory.open(1, 12_289).is_err());
     assert_eq!(directory.need().unwrap(), AofNeed::Yes);
     directory.set_need(AofNeed::No).unwrap();

@@ -11,7 +11,7 @@ use holdfast_storage::cold::{ColdForm, ColdGroup, ColdStore, ColdSweep, ColdValu
 use parking_lot::Mutex;
 
 use crate::compress::{Dictionary, plain_len};
-use crate::files::{AofNeed, SegmentFiles};
+use crate::files::{AofNeed, SegmentFiles, StoredSegment};
 use crate::reads::{ReadPool, SegmentSource};
 use crate::scan::{SegmentScan, Sweep};
 use crate::segment::{MAX_OVERHEAD_BYTES, Secrets, Segment};
@@ -50,7 +50,7 @@ pub(crate) enum Purpose {
 pub(crate) struct Disk {
     pub(crate) files: Box<dyn SegmentFiles>,
     /// The segments of an earlier run that are neither adopted nor removed yet.
-    pub(crate) leftovers: Mutex<Vec<u64>>,
+    pub(crate) leftovers: Mutex<Vec<StoredSegment>>,
     /// Starts at random, so that a base never takes another server's segment for its own.
     next_id: AtomicU64,
     pub(crate) pool: Arc<ReadPool>,
@@ -98,9 +98,10 @@ impl Disk {
         read_threads: usize,
         counters: &Arc<TierCounters>,
     ) -> io::Result<Self> {
-        let (leftovers, sizes): (Vec<u64>, Vec<u64>) = files.list()?.into_iter().unzip();
+        let leftovers = files.list()?;
         Ok(Self {
-            default_max_bytes: (files.free_bytes()? + sizes.iter().sum::<u64>()) / 2,
+            default_max_bytes: (files.free_bytes()? + leftovers.iter().map(|file| file.bytes).sum::<u64>())
+                / 2,
             leftovers: Mutex::new(leftovers),
             next_id: AtomicU64::new(rand::random::<u64>() >> 1),
             files,
@@ -166,6 +167,27 @@ impl Disk {
         self.segments.lock().iter().any(|listed| listed.is_retained)
     }
 
+    /// Returns the ids of the segments that are kept for the base of the AOF.
+    pub(crate) fn retained_ids(&self) -> Vec<u64> {
+        let segments = self.segments.lock();
+        let retained = segments.iter().filter(|listed| listed.is_retained);
+        retained.map(|listed| listed.segment.id).collect()
+    }
+
+    /// Removes the leftovers with this `need` from the list, and returns their ids.
+    pub(crate) fn take_leftovers(&self, need: AofNeed) -> Vec<u64> {
+        let mut leftovers = self.leftovers.lock();
+        let taken = leftovers.extract_if(.., |file| file.need == need);
+        taken.map(|file| file.id).collect()
+    }
+
+    /// Records `need` for these segments. A failure is only logged, because a base finds its segments under any mark.
+    pub(crate) fn mark(&self, ids: &[u64], need: AofNeed) {
+        if let Err(error) = self.files.mark(ids, need) {
+            tracing::warn!("Cannot record in tier-dir which segments the append only file needs: {error}");
+        }
+    }
+
     /// Records `need`. A failure is only logged, because the next start then refuses rather than deletes.
     pub(crate) fn record_need(&self, need: AofNeed) {
         if let Err(error) = self.files.set_need(need) {
@@ -184,7 +206,7 @@ impl Disk {
             return Ok(Arc::clone(&listed.group));
         }
         let segment = Arc::new(open()?);
-        self.leftovers.lock().retain(|other| *other != id);
+        self.leftovers.lock().retain(|file| file.id != id);
         self.file_bytes.fetch_add(segment.len(), Relaxed);
         Ok(self.add(&segment, true))
     }

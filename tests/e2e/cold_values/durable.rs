@@ -213,6 +213,84 @@ fn a_server_that_lacks_either_directory_refuses_to_start_and_deletes_nothing() -
 }
 
 #[test]
+fn a_start_with_an_older_aof_keeps_the_values_of_the_newer_one() -> Result<()> {
+    let dir = tempdir()?;
+    let (today, set_aside) = (all_cold(dir.path()), dir.path().join("tier/set-aside"));
+    let yesterday = all_cold(dir.path()).directive("appenddirname", "yesterday");
+    let (server, mut client) = start(&today)?;
+    fill(&mut client, 0..10, 0)?;
+    rewrite(&mut client)?;
+    server.terminate()?;
+    copy_folder(&dir.path().join("appendonlydir"), &dir.path().join("yesterday"))?;
+    let (server, mut client) = start(&today)?;
+    fill(&mut client, 10..20, 0)?;
+    rewrite(&mut client)?;
+    server.terminate()?;
+
+    // The older file's server also releases the segment that both files need.
+    let (server, mut client) = start(&yesterday)?;
+    verify(&mut client, 0..10, 0)?;
+    fill(&mut client, 0..10, 1)?;
+    rewrite(&mut client)?;
+    let log = server.log();
+    server.kill()?;
+    drop(start(&yesterday)?);
+    verify(&mut start(&today)?.1, 0..20, 0)?;
+    assert!(log.contains("tier/set-aside"), "{log}");
+    verify(&mut start(&yesterday)?.1, 0..10, 1)?;
+
+    drop(start(&today)?);
+    std::fs::remove_dir_all(&set_aside)?;
+    verify(&mut start(&today)?.1, 0..20, 0)?;
+    assert!(!set_aside.exists());
+    Ok(())
+}
+
+#[test]
+fn a_start_without_the_marker_file_deletes_nothing_that_the_aof_needs() -> Result<()> {
+    let dir = tempdir()?;
+    let (options, marker) = (|| all_cold(dir.path()), dir.path().join("tier/needed-by-aof"));
+    drop(start(&options().directive("appenddirname", "fresh"))?);
+    let (server, mut client) = start(&options())?;
+    fill(&mut client, 0..10, 0)?;
+    rewrite(&mut client)?;
+    server.kill()?;
+    std::fs::remove_file(&marker)?;
+    verify(&mut start(&options())?.1, 0..10, 0)?;
+
+    std::fs::remove_file(&marker)?;
+    for (name, value) in [
+        ("appendonly", "no"),
+        ("appenddirname", "missing"),
+        ("appenddirname", "fresh"),
+    ] {
+        let log = refusal(&options().directive(name, value))?;
+        assert!(log.contains("tier-dir holds values"), "{value}: {log}");
+    }
+    verify(&mut start(&options())?.1, 0..10, 0)
+}
+
+#[test]
+fn crashes_leave_no_segments_behind() -> Result<()> {
+    let dir = tempdir()?;
+    let folder = dir.path().join("tier");
+    for round in 0..5 {
+        let (server, mut client) = start(&all_cold(dir.path()))?;
+        wait_until("all files are in use", || {
+            Ok(files(&folder, ".segment")?.len() as u64 == tier(&mut client, "tier_segments")?)
+        })?;
+        assert!(!folder.join("set-aside").exists());
+        fill(&mut client, 0..50, round)?;
+        if round % 2 == 1 {
+            rewrite(&mut client)?;
+            fill(&mut client, 50..100, round)?;
+        }
+        server.kill()?;
+    }
+    Ok(())
+}
+
+#[test]
 fn turning_the_aof_off_and_on_releases_and_refers_to_the_segments() -> Result<()> {
     let dir = tempdir()?;
     let (server, mut client) = start(&all_cold(dir.path()))?;
@@ -294,6 +372,12 @@ fn a_kill_at_any_file_operation_of_a_rewrite_loses_nothing() -> Result<()> {
                 start(&all_cold(dir.path())).with_context(|| format!("{call} {nth}"))?;
             verify(&mut client, 0..10, 0)?;
             verify(&mut client, 10..20, 1)?;
+            ensure!(!dir.path().join("tier/set-aside").exists(), "{call} {nth}");
+            rewrite(&mut client)?;
+            ensure!(
+                files(&dir.path().join("tier"), ".pending.segment")?.is_empty(),
+                "{call} {nth}"
+            );
             if has_survived.is_ok() {
                 break;
             }
