@@ -132,6 +132,14 @@ impl User {
         Ok(())
     }
 
+    /// Replaces all passwords, as `requirepass` does. An empty password means that none is required.
+    pub fn set_password(&mut self, password: &[u8]) {
+        (self.no_password, self.passwords) = (true, Vec::new());
+        if !password.is_empty() {
+            self.add_password(PasswordHash::of(password));
+        }
+    }
+
     fn add_password(&mut self, digest: PasswordHash) {
         self.no_password = false;
         if !self.passwords.contains(&digest) {
@@ -158,6 +166,17 @@ impl User {
     /// Returns `true` if the user accepts any password (`nopass`).
     pub fn needs_no_password(&self) -> bool {
         self.no_password
+    }
+
+    /// Returns `true` if any client can log in as this user: it is enabled, and needs no password.
+    pub fn is_open(&self) -> bool {
+        self.enabled && self.no_password
+    }
+
+    /// Takes the passwords and the flags `on` and `nopass` from `other`. The permissions do not change.
+    pub fn copy_login(&mut self, other: &Self) {
+        (self.enabled, self.no_password) = (other.enabled, other.no_password);
+        self.passwords.clone_from(&other.passwords);
     }
 
     /// Returns `true` if the user has all permissions.

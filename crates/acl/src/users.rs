@@ -300,15 +300,7 @@ impl Users {
     pub fn set_default_password(&self, password: &[u8], defaults: &Defaults<'_>) {
         let _writing = self.by_name.write();
         let mut user = User::clone(&self.default.user());
-        let rule = if password.is_empty() {
-            Cow::Borrowed(&b"nopass"[..])
-        } else {
-            Cow::Owned([b">", password].concat())
-        };
-        for rule in [b"resetpass", &*rule] {
-            let applied = user.apply(rule, defaults);
-            debug_assert!(applied.is_ok(), "both are rules");
-        }
+        user.set_password(password);
         self.replace(&self.default, user, defaults);
     }
 
@@ -353,8 +345,7 @@ impl Users {
 
     fn replace(&self, account: &Arc<Account>, user: User, defaults: &Defaults<'_>) {
         if Arc::ptr_eq(account, &self.default) {
-            let open = user.is_enabled() && user.needs_no_password();
-            self.default_is_open.store(open, Ordering::Release);
+            self.default_is_open.store(user.is_open(), Ordering::Release);
         }
         account.replace(user, defaults);
     }

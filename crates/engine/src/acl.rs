@@ -2,22 +2,24 @@
 //!
 //! [`holdfast_acl`] decides what a user may do. This module connects it to sessions, the registry and files.
 
+mod configured;
 mod disconnect;
 mod file;
 mod permit;
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_acl::{Account, AclLog, Catalog, Defaults, RuleError, User, Users, join_selectors};
+use holdfast_acl::{Account, AclLog, Catalog, Defaults, RuleError, Users, join_selectors};
 use holdfast_commands::spec::Flags;
 use holdfast_config::{AclPubsubDefault, Config};
 use parking_lot::Mutex;
 
 use crate::registry::Registry;
 
+pub use configured::ConfiguredUsers;
 pub use disconnect::{disconnect_denied_subscribers, disconnect_user};
 pub use file::{load, load_at_start, read_users, save};
-pub use holdfast_acl::PasswordHash;
+pub use holdfast_acl::{PasswordHash, User};
 pub use permit::{Origin, allows, note_wrong_password, permit, permit_prefixes, permit_waiter};
 
 /// The users and the log of denied requests.
@@ -25,6 +27,8 @@ pub use permit::{Origin, allows, note_wrong_password, permit, permit_prefixes, p
 pub struct Acl {
     /// The users.
     pub users: Users,
+    /// The users that the cluster state must not open.
+    pub configured: ConfiguredUsers,
     /// The entries of ACL LOG.
     pub log: Mutex<AclLog>,
     /// Held while the ACL file is read or written.
@@ -54,6 +58,7 @@ impl Acl {
     pub fn new(config: &Config) -> Self {
         let acl = Self {
             users: Users::new(&defaults(config)),
+            configured: ConfiguredUsers::default(),
             log: Mutex::default(),
             file: Mutex::default(),
         };

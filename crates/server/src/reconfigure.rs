@@ -47,9 +47,18 @@ pub fn set(
         return Err(SetError::failed(Param::Appendonly.name().as_bytes(), reason));
     }
     // The password changes last, because restoring `requirepass` would erase a password that ACL SETUSER has set.
+    let acl = &server.engine.acl;
+    if pairs
+        .iter()
+        .any(|(name, _)| Param::find(name) == Some(Param::Requirepass))
+    {
+        let defaults = holdfast_engine::acl::defaults(config);
+        acl.configured
+            .set_default_password(&config.requirepass(), &defaults);
+    }
     // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
     if changed.contains(&Param::Requirepass) && !users::is_default_cluster_wide(server) {
-        server.engine.acl.apply_requirepass(config);
+        acl.apply_requirepass(config);
     }
     for param in changed {
         if let Some(reason) = config.why_ignored(param) {

@@ -1,11 +1,15 @@
 //! Tests that a change to users, functions or settings on one node reaches the whole cluster, including nodes that were
 //! down at the time.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::number;
+use holdfast_tests::client::Client;
 use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::ports::free_port;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
@@ -446,5 +450,113 @@ fn concurrent_changes_of_one_user_are_all_kept() -> Result<()> {
             .iter()
             .filter_map(|user| user.text())
             .any(|rules| rules.matches("~own:").count() == 30)
+    })
+}
+
+/// Returns a connection that is logged in as `user` with the password `pw`.
+fn log_in(node: &Node, user: &str) -> Result<Client> {
+    let mut client = node.connect()?;
+    client.text(&["AUTH", user, "pw"])?;
+    Ok(client)
+}
+
+fn is_open(node: &Node) -> Result<bool> {
+    Ok(!node.call(&["PING"])?.is_error())
+}
+
+/// Waits until the cluster's `default` user, which may not run FLUSHALL, is in effect on `node`.
+fn wait_for_default_user(node: &Node) -> Result<()> {
+    let mut client = log_in(node, "default")?;
+    wait_until("the node has the cluster's default user", || {
+        Ok(client.command("ACL LIST")?.lines().concat().contains("-flushall"))
+    })
+}
+
+/// Runs a command that needs a majority, which may take a moment after a restart.
+fn commit(client: &mut Client, line: &str) -> Result<()> {
+    wait_until(line, || Ok(!client.command(line)?.is_error()))
+}
+
+#[test]
+fn a_configured_password_closes_every_port_despite_an_open_user_in_the_cluster() -> Result<()> {
+    let mut node = Node::start(&[])?;
+    node.text(&["ACL", "SETUSER", "default", "-flushall"])?;
+    let (standalone_port, admin_port) = (free_port()?, free_port()?);
+    node.set("standalone-port", &standalone_port.to_string());
+    node.set("admin-port", &admin_port.to_string());
+    node.set("requirepass", "pw");
+    node.restart()?;
+    wait_for_default_user(&node)?;
+    ensure!(!is_open(&node)?, "the node needs no password");
+    let mut standalone = Client::connect(([127, 0, 0, 1], standalone_port).into())?;
+    ensure!(format!("{:?}", standalone.command("PING")?).starts_with("-NOAUTH"));
+    let (mut admin, mut response) = (TcpStream::connect(("127.0.0.1", admin_port))?, String::new());
+    admin.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    admin.read_to_string(&mut response)?;
+    ensure!(response.starts_with("HTTP/1.1 401"), "{response}");
+    wait_until("the log says what to do", || {
+        Ok(node.log().contains("ACL SETUSER default on nopass"))
+    })?;
+    // Both commands open the node until its next start.
+    for words in [
+        &["ACL", "SETUSER", "default", "on", "nopass"][..],
+        &["CONFIG", "SET", "requirepass", ""],
+    ] {
+        let mut client = log_in(&node, "default")?;
+        wait_until("the cluster commits", || Ok(!client.call(words)?.is_error()))?;
+        ensure!(is_open(&node)?, "{words:?}");
+        node.restart()?;
+        wait_for_default_user(&node)?;
+        ensure!(!is_open(&node)?, "{words:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_that_joins_keeps_its_password_until_all_nodes_have_one() -> Result<()> {
+    let open = Node::start(&[("masterauth", "pw")])?;
+    open.text(&["ACL", "SETUSER", "default", "-flushall"])?;
+    open.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+    let protected = Node::start(&[("requirepass", "pw")])?;
+    nodes::meet(&open, &protected)?;
+    wait_for_default_user(&protected)?;
+    ensure!(!is_open(&protected)?, "the new node needs no password");
+    commit(&mut log_in(&protected, "default")?, "ACL SETUSER default on >pw")?;
+    wait_until("all nodes need the password", || Ok(!is_open(&open)?))?;
+    // A command on another node does not remove the configured password.
+    commit(
+        &mut log_in(&open, "default")?,
+        "ACL SETUSER default nopass -monitor",
+    )?;
+    let mut client = log_in(&protected, "default")?;
+    wait_until("the change arrives", || {
+        Ok(client.command("ACL LIST")?.lines().concat().contains("-monitor"))
+    })?;
+    ensure!(is_open(&open)? && !is_open(&protected)?);
+    Ok(())
+}
+
+#[test]
+fn the_cluster_opens_no_user_that_the_acl_file_protects() -> Result<()> {
+    let mut nodes = nodes::start(2, &[])?;
+    for line in ["ACL SETUSER app on nopass +@all", "ACL SETUSER default -flushall"] {
+        commit(&mut nodes[0].connect()?, line)?;
+    }
+    let file = "user default on >pw ~* &* +@all -flushall\nuser app on >pw +@all\n";
+    std::fs::write(nodes[1].dir().join("users.acl"), file)?;
+    nodes[1].set("aclfile", "users.acl");
+    nodes[1].restart()?;
+    let mut client = log_in(&nodes[1], "app")?;
+    // After this change, the node has applied all earlier ones.
+    commit(&mut client, "ACL SETUSER other")?;
+    let accepts_any_password =
+        |node: &Node, user| Ok::<_, anyhow::Error>(!node.call(&["AUTH", user, "any"])?.is_error());
+    for user in ["default", "app"] {
+        ensure!(!accepts_any_password(&nodes[1], user)?, "{user} is open");
+        ensure!(accepts_any_password(&nodes[0], user)?);
+    }
+    commit(&mut client, "ACL LOAD")?;
+    wait_until("all nodes need the passwords", || {
+        Ok(!is_open(&nodes[0])? && !accepts_any_password(&nodes[0], "app")?)
     })
 }

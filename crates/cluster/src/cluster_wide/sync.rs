@@ -14,6 +14,7 @@ use crate::plane::PlaneError;
 /// Applies the cluster's users, functions, settings and search definitions to this node. The arguments `before` and
 /// `now` are the old view and the new view. The caller must hold no shard lock.
 pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
+    let reconfigured = cluster.engine.acl.configured.take_changed();
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(
             &cluster.replication,
@@ -25,6 +26,14 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
         if let Some(search) = cluster.search.get() {
             search.install(now);
         }
+    }
+    if before.is_some() {
+        users::reapply(
+            &cluster.engine,
+            &cluster.cluster_wide,
+            &reconfigured,
+            &now.state.acl,
+        );
     }
     // Skip this step during a conversion from Redis Cluster. The node must first add its own function libraries to the
     // cluster state, or they would be lost.

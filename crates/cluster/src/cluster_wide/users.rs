@@ -1,15 +1,15 @@
 //! Applies the cluster-wide ACL users to this node. A cluster-wide user overrides a user of the same name in the node's
-//! own files.
+//! own files, but never removes the login that those files require.
 //!
 //! Must not know: what ACL rules mean.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use holdfast_engine::Engine;
-use holdfast_engine::acl::{self, defaults};
+use holdfast_engine::acl::{self, User, defaults};
 
 use super::ClusterWideState;
 
@@ -45,27 +45,70 @@ pub(super) fn follow(
     }
 }
 
+/// Applies the users in `names` again, because this node's configuration of them has changed.
+pub(super) fn reapply(
+    engine: &Arc<Engine>,
+    cluster_wide: &ClusterWideState,
+    names: &BTreeSet<Vec<u8>>,
+    now: &Table,
+) {
+    for name in names {
+        if let Some(rules) = now.get(&name[..]).filter(|rules| !rules.is_empty()) {
+            set(engine, cluster_wide, name, rules);
+        }
+    }
+}
+
 fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8]) {
     let users = &engine.acl.users;
-    if users
-        .get(name)
-        .is_some_and(|account| account.user().text() == rules)
-    {
-        return;
-    }
-    let user = acl::user_from_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
+    let mut user = acl::user_from_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
         // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
         // risk granting too much.
         let name = String::from_utf8_lossy(name);
         tracing::error!("Cluster user {name} has no permissions on this node: {error}");
         acl::nobody(&engine.config)
     });
+    if let Some(configured) = engine.acl.configured.protected(name) {
+        keep_protected(&String::from_utf8_lossy(name), &mut user, &configured);
+    }
+    if users.get(name).is_some_and(|account| *account.user() == user) {
+        return;
+    }
     match users.put(name, user, &defaults(&engine.config)) {
         Ok(account) => note(
             cluster_wide,
             acl::disconnect_denied_subscribers(engine, &account, requester(cluster_wide), None),
         ),
         Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
+    }
+}
+
+/// Gives `user` the login of this node's configuration if it would otherwise be open. Logs every configured password
+/// that the cluster state contradicts.
+fn keep_protected(name: &str, user: &mut User, configured: &User) {
+    if user.is_open() {
+        user.copy_login(configured);
+        tracing::error!(
+            "User {name} needs no password in the cluster state, but this node's configuration gives it one or turns it \
+             off. This node keeps the configured login; other nodes may be open. To protect all nodes, run ACL SETUSER \
+             {name} on >PASSWORD. To open this node, run ACL SETUSER {name} on nopass here, and remove the setting from \
+             requirepass, the user lines or aclfile"
+        );
+    } else if user.is_enabled() && !configured.is_enabled() {
+        tracing::warn!(
+            "User {name} is off in this node's configuration, which has no effect, because the cluster state turns it on \
+             with a password. To turn it off on all nodes, run ACL SETUSER {name} off"
+        );
+    } else if user.is_enabled()
+        && !configured
+            .passwords()
+            .iter()
+            .all(|own| user.passwords().contains(own))
+    {
+        tracing::warn!(
+            "A password of user {name} in this node's configuration has no effect, because the cluster state has other \
+             passwords. To change them on all nodes, run ACL SETUSER {name} resetpass >PASSWORD"
+        );
     }
 }
 

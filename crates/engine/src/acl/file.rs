@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast_acl::{Declared, parse_file, print_file};
+use holdfast_acl::{Declared, User, parse_file, print_file};
 use holdfast_config::replace_file;
 use holdfast_storage::keyspace::Locked;
 
@@ -19,6 +19,21 @@ const NO_FILE: &str = "This Redis instance is not configured to use an ACL file.
 /// # Errors
 /// Returns a message for the operator if both sources are configured or one is invalid.
 pub fn load_at_start(engine: &Engine) -> Result<(), String> {
+    load_declared(engine)?;
+    let acl = &engine.acl;
+    if acl.users.default_is_open() && !engine.config.requirepass().is_empty() {
+        tracing::warn!(
+            "requirepass has no effect, and clients need no password, because aclfile or a user line overrides it. \
+             Give the user default its password there"
+        );
+    }
+    let accounts = acl.users.all().into_iter();
+    let users = accounts.map(|account| (account.name().to_vec(), User::clone(&account.user())));
+    acl.configured.replace_all(users);
+    Ok(())
+}
+
+fn load_declared(engine: &Engine) -> Result<(), String> {
     let lines: Vec<_> = engine.config.user_lines().collect();
     let has_file = engine.config.aclfile().is_some();
     if has_file && !lines.is_empty() {

@@ -21,6 +21,11 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
         propose_derived(&server, derive)
             .await
             .map_err(|error| error.to_string())?;
+        let engine = &server.engine;
+        engine
+            .acl
+            .configured
+            .note_rules(&name, &rules, &defaults(&engine.config));
         Ok(Answer::Ok)
     })
 }
@@ -48,9 +53,12 @@ pub(in super::super) fn load(call: &mut Call<'_, '_>) -> ServerResult {
 async fn load_file(server: &Arc<Server>) -> Outcome {
     let declared = acl::read_users(&server.engine).map_err(|error| format!("ERR {error}"))?;
     let now = server.engine.acl.users.all();
+    let view = server.cluster.get().map(|cluster| cluster.view());
+    // The cluster's rules come first, because this node may have added a password that the other nodes lack.
     let text_now = |name: &[u8]| {
+        let shared = view.as_ref().and_then(|view| view.state.acl.get(name));
         let account = now.iter().find(|account| account.name() == name);
-        account.map(|account| account.user().text())
+        (shared.map(|rules| rules.to_vec())).or_else(|| account.map(|account| account.user().text()))
     };
     let mut changes: Vec<ClusterEntry> = declared
         .iter()
@@ -69,6 +77,10 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     for change in changes {
         propose(server, change).await?;
     }
+    let users = declared
+        .into_iter()
+        .map(|declared| (declared.name.to_vec(), declared.user));
+    server.engine.acl.configured.replace_all(users);
     Ok(Answer::Ok)
 }
 

@@ -1,0 +1,70 @@
+//! Remembers the users that this node's own configuration protects with a password, or turns off. The state of a cluster
+//! replaces the node's users, but must not open these (ADR 0021).
+//!
+//! Must not know: the cluster state, when it is applied.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_acl::{Defaults, User};
+use parking_lot::Mutex;
+
+/// The protected users of `requirepass`, the `user` lines and the ACL file.
+#[derive(Debug, Default)]
+pub struct ConfiguredUsers(Mutex<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    protected: BTreeMap<Vec<u8>, User>,
+    /// The names that have changed since the last [`ConfiguredUsers::take_changed`].
+    changed: BTreeSet<Vec<u8>>,
+}
+
+impl ConfiguredUsers {
+    /// Returns the user as it is configured, or `None` if it is open or not configured.
+    pub fn protected(&self, name: &[u8]) -> Option<User> {
+        self.0.lock().protected.get(name).cloned()
+    }
+
+    /// Returns the names whose protection has changed since the last call.
+    pub fn take_changed(&self) -> BTreeSet<Vec<u8>> {
+        std::mem::take(&mut self.0.lock().changed)
+    }
+
+    /// Records all users of the configuration, at startup or after ACL LOAD.
+    pub fn replace_all(&self, users: impl Iterator<Item = (Vec<u8>, User)>) {
+        let Table { protected, changed } = &mut *self.0.lock();
+        changed.extend(std::mem::take(protected).into_keys());
+        protected.extend(users.filter(|(_, user)| !user.is_open()));
+        changed.extend(protected.keys().cloned());
+    }
+
+    /// Records a new value of `requirepass`. An empty password means that none is required.
+    pub fn set_default_password(&self, password: &[u8], defaults: &Defaults<'_>) {
+        let Table { protected, changed } = &mut *self.0.lock();
+        let name = b"default".to_vec();
+        let mut user = protected
+            .remove(&name)
+            .unwrap_or_else(|| User::unlimited(defaults));
+        user.set_password(password);
+        changed.insert(name.clone());
+        if !user.is_open() {
+            protected.insert(name, user);
+        }
+    }
+
+    /// Ends a user's protection if `rules` would open the configured user. Call this after ACL SETUSER on this node,
+    /// because that command overrides the node's configuration, as it does in Redis.
+    pub fn note_rules(&self, name: &[u8], rules: &[Vec<u8>], defaults: &Defaults<'_>) {
+        let Table { protected, changed } = &mut *self.0.lock();
+        let Some(mut user) = protected.get(name).cloned() else {
+            return;
+        };
+        for rule in rules {
+            let _cannot_open_if_it_fails = user.apply(rule, defaults);
+        }
+        if user.is_open() {
+            protected.remove(name);
+            changed.insert(name.to_vec());
+        }
+    }
+}
