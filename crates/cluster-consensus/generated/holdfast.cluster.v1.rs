@@ -567,10 +567,6 @@ pub struct Fence {
 /// The settings of a node that decide failovers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Profile {
-    #[prost(bool, tag = "1")]
-    pub has_aof: bool,
-    #[prost(bool, tag = "2")]
-    pub is_asynchronous: bool,
     #[prost(bool, tag = "3")]
     pub needs_replica: bool,
     #[prost(bool, tag = "4")]

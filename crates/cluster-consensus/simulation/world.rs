@@ -390,7 +390,6 @@ impl World {
         self.perform(node, output);
         // No copy may be lost in these scenarios, so elections wait without a limit.
         let profile = FailoverProfile {
-            has_aof: self.machines[node].persists,
             wait_ms: u64::MAX,
             ..FailoverProfile::default()
         };

@@ -212,8 +212,6 @@ fn decode_former(message: &proto::entry::Former) -> Result<Former, Malformed> {
 
 fn encode_profile(profile: FailoverProfile) -> proto::Profile {
     proto::Profile {
-        has_aof: profile.has_aof,
-        is_asynchronous: profile.is_asynchronous,
         needs_replica: profile.needs_replica,
         declines_promotion: profile.declines_promotion,
         wait_ms: profile.wait_ms,
@@ -223,8 +221,6 @@ fn encode_profile(profile: FailoverProfile) -> proto::Profile {
 fn decode_profile(m: Option<proto::Profile>) -> Result<FailoverProfile, Malformed> {
     let m = m.ok_or(Malformed("profile of a node"))?;
     Ok(FailoverProfile {
-        has_aof: m.has_aof,
-        is_asynchronous: m.is_asynchronous,
         needs_replica: m.needs_replica,
         declines_promotion: m.declines_promotion,
         wait_ms: m.wait_ms,

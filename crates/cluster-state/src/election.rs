@@ -2,7 +2,8 @@
 //!
 //! 1. An in-sync replica that has its data in memory has every acknowledged write. It is promoted at once.
 //! 2. Otherwise the member with the longest history is chosen, which may be the restarted primary. The decision waits
-//!    for missing members if they may have more, but only for the configured time.
+//!    for missing members if they may have more, but only for the configured time. A silent member may have more even
+//!    without files, because it may only be paused or cut off.
 //!
 //! Must not know: clocks, leases, messages.
 
@@ -73,7 +74,6 @@ pub enum Verdict {
 /// A member of the node group, with the facts that the election compares.
 struct Member {
     id: NodeId,
-    profile: FailoverProfile,
     presence: Presence,
     is_primary: bool,
     /// True if the member had every acknowledged write before the failure.
@@ -131,7 +131,6 @@ pub fn elect(
     if let Some(replica) = in_sync_successor(group, &presence) {
         return Verdict::Promote(replica, FailoverKind::Automatic);
     }
-    let profile = |id| state.nodes.get(&id).map(|node| node.profile).unwrap_or_default();
     // If no replica has ever had the group's data, there is nothing to compare.
     let is_replicated = group.lineage.current != 0 || !group.in_sync.is_empty();
     let members: Vec<Member> = group
@@ -139,7 +138,6 @@ pub fn elect(
         .filter(|id| is_replicated || *id == group.primary)
         .map(|id| Member {
             id,
-            profile: profile(id),
             presence: presence(id),
             is_primary: id == group.primary,
             had_all: id == group.primary || group.in_sync.contains(&id),
@@ -156,13 +154,17 @@ pub fn elect(
     else {
         return Verdict::NoCandidate;
     };
-    let policy = profile(group.primary);
+    let primary = state.nodes.get(&group.primary);
+    let policy = primary.map(|node| node.profile).unwrap_or_default();
     let mut missing = members
         .iter()
         .filter(|member| !contenders.iter().any(|c| c.member.id == member.id));
+    let matches_complete_copy = contenders
+        .iter()
+        .any(|c| c.is_complete() && c.length <= best.length);
     if let Some(member) = missing
         .clone()
-        .find(|member| waited_ms < wait_ms(&policy, best, member))
+        .find(|member| waited_ms < wait_ms(&policy, best, matches_complete_copy, member))
     {
         return Verdict::WaitFor(member.id);
     }
@@ -175,10 +177,7 @@ pub fn elect(
     if let Some(longer) = contenders.iter().find(blocks) {
         return Verdict::Blocked(longer.member.id);
     }
-    let has_all = contenders
-        .iter()
-        .any(|c| c.is_complete() && c.length <= best.length)
-        || (best.member.had_all && !missing.any(|member| member.had_all));
+    let has_all = matches_complete_copy || (best.member.had_all && !missing.any(|member| member.had_all));
     match (has_all, best.member.is_primary) {
         (true, true) => Verdict::Resume,
         (true, false) => Verdict::Promote(best.member.id, FailoverKind::LongestHistory),
@@ -218,8 +217,13 @@ fn contender<'m>(group: &NodeGroup, member: &'m Member) -> Option<Contender<'m>>
 }
 
 /// Returns how long the election waits for a `missing` member before it settles for `best`, in ms. `policy` is the
-/// profile of the group's primary.
-fn wait_ms(policy: &FailoverProfile, best: &Contender<'_>, missing: &Member) -> u64 {
+/// profile of the group's primary. `matches_complete_copy` is true if `best` is at least as long as a complete copy.
+fn wait_ms(
+    policy: &FailoverProfile,
+    best: &Contender<'_>,
+    matches_complete_copy: bool,
+    missing: &Member,
+) -> u64 {
     let is_loading = matches!(missing.presence, Presence::Present(_));
     // The first two waits need no time limit: the leader soon knows the member, and a load finishes. With
     // `min-in-sync-replicas`, the operator has chosen an outage over any loss.
@@ -228,10 +232,10 @@ fn wait_ms(policy: &FailoverProfile, best: &Contender<'_>, missing: &Member) -> 
     }
     let can_help = if best.is_complete() && best.member.is_primary {
         is_loading && missing.had_all
-    } else if best.is_recent() {
-        let prefers_speed = policy.is_asynchronous && best.report.source == DataSource::Memory;
-        missing.had_all && missing.profile.has_aof && !prefers_speed
+    } else if best.is_recent() && matches_complete_copy {
+        missing.had_all
     } else {
+        // `best` may lack acknowledged writes. Even a replica outside the in-sync set may have some of them.
         true
     };
     if can_help { policy.wait_ms } else { 0 }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
-use holdfast_config::ReplicationAcks;
 use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
@@ -123,8 +122,6 @@ pub(crate) fn leaves_promotion_to_others(cluster: &Cluster, group: &NodeGroup) -
 pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
     let config = &cluster.engine.config;
     FailoverProfile {
-        has_aof: config.appendonly(),
-        is_asynchronous: config.replication_acks() == ReplicationAcks::None,
         needs_replica: config.min_in_sync_replicas() > 0,
         declines_promotion: config.cluster_replica_no_failover()
             || config.replica_priority() == 0

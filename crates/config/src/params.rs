@@ -356,8 +356,8 @@ table! {
         Directive::new("cluster-preferred-endpoint-type", choice(), "ip",
         "Type of node endpoint to advertise to clients.").cluster_wide();
     ClusterPrimaryWaitTime => Directive::new("cluster-primary-wait-time", TEXT, "auto",
-        "Milliseconds that a failover waits for a missing node that may have the only copy of acknowledged writes, \
-         or `forever`; `auto` means `cluster-node-timeout`.").check(wait_time);
+        "Milliseconds that a failover waits for a silent node that may have the only copy of acknowledged writes, \
+         in its memory or its files, or `forever`; `auto` means `cluster-node-timeout`.").check(wait_time);
     ClusterRejoinOnRestart, cluster_rejoin_on_restart: bool => Directive::new("cluster-rejoin-on-restart", BOOL, "no",
         "Let a node that was drained or forgotten join through `cluster-seeds` again at its next start.").fixed();
     ClusterReplicaNoFailover, cluster_replica_no_failover: bool =>

@@ -13,6 +13,12 @@ use holdfast_tests::wait::wait_until;
 use nix::sys::signal::Signal;
 
 const AOF: (&str, &str) = ("appendonly", "yes");
+/// The failover time is long, because a node can stall on a busy machine, and must not be declared dead for it.
+const DIRECTIVES: [(&str, &str); 3] = [
+    ("repl-diskless-sync-delay", "0"),
+    ("cluster-failover-time", "2000"),
+    ("cluster-primary-wait-time", "forever"),
+];
 
 /// A primary with all slots, its in-sync replica, and a third voter. The key `k` has the value `first`.
 struct Shard {
@@ -23,13 +29,7 @@ struct Shard {
 
 impl Shard {
     fn start(directives: &[(&str, &str)]) -> Result<Shard> {
-        // A node can stall on a busy machine, and must not be declared dead for it.
-        let mut all = vec![
-            ("repl-diskless-sync-delay", "0"),
-            ("cluster-failover-time", "2000"),
-            ("cluster-primary-wait-time", "forever"),
-        ];
-        all.extend(directives);
+        let all = [&DIRECTIVES, directives].concat();
         let Ok([primary, replica, voter]) = <[Node; 3]>::try_from(nodes::start(3, &all)?) else {
             anyhow::bail!("three nodes were started");
         };
@@ -50,11 +50,8 @@ impl Shard {
         })
     }
 
-    /// Writes on the primary. Retries, because its lease can lapse on a busy machine.
     fn set(&self, key: &str, value: &str) -> Result<()> {
-        wait_until("the write succeeds", || {
-            Ok(self.primary.call(&["SET", key, value])? == Reply::ok())
-        })
+        set(&self.primary, key, value)
     }
 
     /// Suspends the replica, and writes until the primary has removed it from the in-sync set.
@@ -73,6 +70,36 @@ impl Shard {
         let nodes = [&self.primary, &self.replica, &self.voter];
         wait_until(text, || Ok(nodes.iter().any(|node| node.log().contains(text))))
     }
+}
+
+/// Writes on a primary. Retries, because its lease can lapse on a busy machine.
+fn set(primary: &Node, key: &str, value: &str) -> Result<()> {
+    wait_until("the write succeeds", || {
+        Ok(primary.call(&["SET", key, value])? == Reply::ok())
+    })
+}
+
+/// Closes the replicas' connections. A suspended replica would otherwise find the next small write in its socket.
+fn close_replica_links(primary: &Node) -> Result<()> {
+    let links = || {
+        let clients = primary.text(&["CLIENT", "LIST", "TYPE", "replica"])?;
+        let ids = clients.lines().filter_map(|line| line.split(' ').next());
+        anyhow::Ok(ids.map(str::to_owned).collect::<Vec<_>>())
+    };
+    let old = links()?;
+    primary.call(&["CLIENT", "KILL", "TYPE", "replica"])?;
+    wait_until("the links are closed", || {
+        Ok(links()?.iter().all(|link| !old.contains(link)))
+    })
+}
+
+/// Waits until the leader among `nodes` has logged a verdict, and checks that it waits for a missing member.
+fn ensure_election_waits(nodes: &[&Node]) -> Result<()> {
+    wait_until("the election waits", || {
+        let logs: String = nodes.iter().map(|node| node.log()).collect();
+        ensure!(!logs.contains("may lack acknowledged writes"), "{logs}");
+        Ok(logs.contains("waiting for node"))
+    })
 }
 
 fn wait_for_field(node: &Node, line: &str) -> Result<()> {
@@ -113,16 +140,60 @@ fn copy_folder(from: &Path, to: &Path) -> Result<()> {
 }
 
 #[test]
-fn a_late_replica_replaces_a_primary_without_aof_and_is_not_erased() -> Result<()> {
+fn a_late_replica_replaces_a_primary_that_returns_empty_and_is_not_erased() -> Result<()> {
     let mut shard = Shard::start(&[])?;
     shard.write_without_replica("1")?;
     shard.primary.kill();
     shard.resume_replica()?;
+    ensure_election_waits(&[&shard.replica, &shard.voter])?;
+    shard.primary.restart()?;
     ensure_serves(&shard.replica, "first")?;
     wait_for_field(&shard.voter, "cluster_lossy_failovers:1")?;
-    shard.primary.restart()?;
     wait_until_follows(&shard.primary)?;
     ensure_serves(&shard.replica, "first")
+}
+
+#[test]
+fn a_late_replica_does_not_replace_a_paused_primary() -> Result<()> {
+    let shard = Shard::start(&[])?;
+    shard.write_without_replica("1")?;
+    close_replica_links(&shard.primary)?;
+    shard.set("k", "second")?;
+    shard.primary.server()?.signal(Signal::SIGSTOP)?;
+    shard.resume_replica()?;
+    ensure_election_waits(&[&shard.replica, &shard.voter])?;
+    shard.primary.server()?.signal(Signal::SIGCONT)?;
+    ensure_serves(&shard.primary, "second")?;
+    wait_for_field(&shard.primary, "cluster_lossy_failovers:0")
+}
+
+#[test]
+fn a_late_replica_is_not_promoted_while_the_in_sync_one_is_paused() -> Result<()> {
+    let mut nodes = nodes::start(5, &[&DIRECTIVES[..], &[("cluster-voting", "witness")]].concat())?;
+    let [primary, late, in_sync, voter, other_voter] = &mut nodes[..] else {
+        anyhow::bail!("five nodes were started");
+    };
+    primary.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+    for replica in [&*late, in_sync] {
+        replica.text(&["CLUSTER", "REPLICATE", &primary.text(&["CLUSTER", "MYID"])?])?;
+    }
+    for node in [&*primary, late, in_sync, voter, other_voter] {
+        wait_for_field(node, "cluster_raft_voters:5")?;
+    }
+    wait_for_field(primary, "cluster_in_sync_replicas:2")?;
+    late.server()?.signal(Signal::SIGSTOP)?;
+    set(primary, "k", "first")?;
+    close_replica_links(primary)?;
+    set(primary, "k", "second")?;
+    let only_member = format!("cluster_in_sync_ids:{}", in_sync.text(&["CLUSTER", "MYID"])?);
+    wait_for_field(primary, &only_member)?;
+    in_sync.server()?.signal(Signal::SIGSTOP)?;
+    primary.kill();
+    late.server()?.signal(Signal::SIGCONT)?;
+    ensure_election_waits(&[late, voter, other_voter])?;
+    in_sync.server()?.signal(Signal::SIGCONT)?;
+    ensure_serves(in_sync, "second")?;
+    wait_for_field(in_sync, "cluster_lossy_failovers:0")
 }
 
 #[test]
@@ -188,11 +259,7 @@ fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
 fn writes_that_a_failover_gave_up_are_saved_before_the_full_sync() -> Result<()> {
     let mut shard = Shard::start(&[AOF, ("cluster-primary-wait-time", "500")])?;
     shard.write_without_replica("1")?;
-    // The suspended replica would find a small write in its socket, so close its connection first.
-    shard.primary.call(&["CLIENT", "KILL", "TYPE", "replica"])?;
-    wait_until("the link is closed", || {
-        Ok(info(&mut shard.primary.connect()?, "replication", "connected_slaves")? == "0")
-    })?;
+    close_replica_links(&shard.primary)?;
     shard.set("k", "second")?;
     shard.primary.kill();
     shard.resume_replica()?;

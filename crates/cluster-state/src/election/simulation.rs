@@ -3,9 +3,10 @@
 //! It uses the real [`elect`] and [`ClusterState`], and models logs and files. It checks these rules:
 //!
 //! - No election prefers a member with fewer acknowledged writes to one that is present.
+//! - No election gives up an acknowledged write that a silent member has, until the configured time has passed.
 //! - With `min-in-sync-replicas 1`, no acknowledged write is lost while any member has it.
 //! - No full sync erases acknowledged writes that were not saved first.
-//! - No election waits for longer than the configured time, or for a primary that has no append-only file.
+//! - No election waits for longer than the configured time, or while all members are present.
 //!
 //! Set `SIMULATION_SEEDS=100000` for a long run.
 
@@ -32,7 +33,7 @@ enum SeededBug {
     ErasesWithoutSaving,
     NeverWaits,
     WaitsForever,
-    WaitsForPrimaryWithoutAof,
+    WaitsOnlyWithAof,
 }
 
 /// A data set. Each write is a unique number.
@@ -70,6 +71,7 @@ struct Simulation {
     bug: Option<SeededBug>,
     rng: TestRng,
     profile: FailoverProfile,
+    has_aof: bool,
     state: ClusterState,
     nodes: [ModelNode; NODES],
     /// The position of the primary's data when its history began.
@@ -93,7 +95,6 @@ fn member(id_of: NodeId) -> usize {
 impl Simulation {
     fn new(seed: u64, bug: Option<SeededBug>) -> Self {
         let profile = FailoverProfile {
-            has_aof: seed.is_multiple_of(2),
             needs_replica: seed.is_multiple_of(3),
             wait_ms: WAIT_MS,
             ..FailoverProfile::default()
@@ -104,6 +105,7 @@ impl Simulation {
             bug,
             rng: TestRng::from_seed(RngAlgorithm::ChaCha, &bytes),
             profile,
+            has_aof: seed.is_multiple_of(2),
             state: founded(),
             nodes: Default::default(),
             parent: DataPosition::default(),
@@ -118,8 +120,6 @@ impl Simulation {
                 simulation.apply(ClusterEntry::NodeJoin(newcomer(member as u8 + 1, &[])));
                 simulation.apply(ClusterEntry::SetReplica { node, primary });
             }
-            let has_aof = profile.has_aof || bug == Some(WaitsForPrimaryWithoutAof);
-            let profile = FailoverProfile { has_aof, ..profile };
             simulation.apply(ClusterEntry::Profile { node, profile });
             simulation.nodes[member].is_reachable = true;
         }
@@ -163,7 +163,7 @@ impl Simulation {
                 (node.is_reachable, node.is_in_memory) = (false, false);
                 if event == 15 {
                     node.data = Data::default();
-                } else if event == 16 || !self.profile.has_aof {
+                } else if event == 16 || !self.has_aof {
                     node.data = node.older.clone();
                 }
             }
@@ -221,11 +221,7 @@ impl Simulation {
 
     fn report(&self, member: usize) -> DataPlaneReport {
         let node = &self.nodes[member];
-        let source = match (
-            node.is_in_memory,
-            node.data.writes.is_empty(),
-            self.profile.has_aof,
-        ) {
+        let source = match (node.is_in_memory, node.data.writes.is_empty(), self.has_aof) {
             (true, ..) => DataSource::Memory,
             (false, true, _) => DataSource::Empty,
             (false, false, true) => DataSource::AppendOnlyFile,
@@ -252,15 +248,11 @@ impl Simulation {
             true => Presence::Present(self.report(member(id))),
             false => Presence::Absent,
         };
-        let waited_ms = if self.bug == Some(WaitsForever) {
-            0
-        } else {
-            self.waited_ms
-        };
-        let waited_ms = if self.bug == Some(NeverWaits) {
-            u64::MAX
-        } else {
-            waited_ms
+        let waited_ms = match self.bug {
+            Some(WaitsForever) => 0,
+            Some(NeverWaits) => u64::MAX,
+            Some(WaitsOnlyWithAof) if !self.has_aof && !self.profile.needs_replica => u64::MAX,
+            _ => self.waited_ms,
         };
         let mut verdict = elect(&self.state, self.group(), presence, waited_ms);
         let is_in_sync = matches!(verdict, Verdict::Promote(_, FailoverKind::Automatic));
@@ -284,7 +276,11 @@ impl Simulation {
             Verdict::Blocked(_) => return Err("every member may be promoted".into()),
         };
         let kept = self.nodes[winner].data.shared_with(&self.acked);
-        let counts = |node: &&ModelNode| node.is_reachable || self.profile.needs_replica;
+        // A member that is complete by the cluster state may have returned with an old copy of its files. No election
+        // can notice that.
+        let is_lossy = matches!(verdict, Verdict::Promote(_, FailoverKind::Lossy));
+        let is_early = self.waited_ms < WAIT_MS && (is_lossy || !self.has_aof);
+        let counts = |node: &&ModelNode| node.is_reachable || self.profile.needs_replica || is_early;
         if self
             .nodes
             .iter()
@@ -304,17 +300,8 @@ impl Simulation {
     }
 
     fn check_wait(&mut self) -> Result<(), String> {
-        let lineage = &self.group().lineage;
-        let has_live_copy = |node: &ModelNode| {
-            let length = lineage.length(node.data.position());
-            let is_longest = self
-                .nodes
-                .iter()
-                .all(|other| lineage.length(other.data.position()) < length || other.is_in_memory);
-            node.is_reachable && node.is_in_memory && length.is_some() && is_longest
-        };
-        let is_useless = !self.profile.has_aof && self.nodes.iter().any(has_live_copy);
-        if !self.profile.needs_replica && (self.waited_ms >= WAIT_MS || is_useless) {
+        let is_useless = self.nodes.iter().all(|node| node.is_reachable);
+        if is_useless || (!self.profile.needs_replica && self.waited_ms >= WAIT_MS) {
             return Err(format!("still waiting after {} ms", self.waited_ms));
         }
         self.waited_ms += TICK_MS;
@@ -348,7 +335,7 @@ fn a_bug_in_any_rule_is_found() {
         ErasesWithoutSaving,
         NeverWaits,
         WaitsForever,
-        WaitsForPrimaryWithoutAof,
+        WaitsOnlyWithAof,
     ] {
         let seed = (0..2000).find(|seed| Simulation::new(*seed, Some(bug)).run().is_err());
         println!("{bug:?}: found by seed {seed:?}");

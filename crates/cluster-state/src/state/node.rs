@@ -89,10 +89,6 @@ impl Endpoint {
 /// down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailoverProfile {
-    /// True if the node has an append-only file.
-    pub has_aof: bool,
-    /// True with `replication-acks none`.
-    pub is_asynchronous: bool,
     /// True if `min-in-sync-replicas` is at least 1.
     pub needs_replica: bool,
     /// True if the node does not want to be promoted, by its configuration or because it is shutting down.
@@ -105,8 +101,6 @@ impl Default for FailoverProfile {
     /// Returns the profile of a node with the default configuration.
     fn default() -> Self {
         Self {
-            has_aof: false,
-            is_asynchronous: false,
             needs_replica: false,
             declines_promotion: false,
             wait_ms: 15_000,

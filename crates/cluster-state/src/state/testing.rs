@@ -169,13 +169,11 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
                 offset
             }
         }),
-        (n(), any::<[bool; 4]>(), 0u64..3).prop_map(|(node, flags, wait_ms)| ClusterEntry::Profile {
+        (n(), any::<[bool; 2]>(), 0u64..3).prop_map(|(node, flags, wait_ms)| ClusterEntry::Profile {
             node,
             profile: super::FailoverProfile {
-                has_aof: flags[0],
-                is_asynchronous: flags[1],
-                needs_replica: flags[2],
-                declines_promotion: flags[3],
+                needs_replica: flags[0],
+                declines_promotion: flags[1],
                 wait_ms
             }
         }),
