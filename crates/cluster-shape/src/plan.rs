@@ -270,10 +270,23 @@ impl Plan {
     }
 }
 
-/// Lets all migrations, syncs and cleanups of live nodes finish.
+/// Lets all migrations, syncs and cleanups of live nodes finish. A migration that needs a dead replica fails.
 fn complete_running_work(state: &mut ClusterState, facts: &mut Facts) {
+    let is_up = |id: &NodeId| facts.of(*id).health > Health::Down;
+    for group in state
+        .node_groups
+        .values_mut()
+        .filter(|group| is_up(&group.primary))
+    {
+        group.in_sync = group.replicas.iter().copied().filter(is_up).collect();
+    }
     for migration in state.migrations.clone().into_values() {
-        let _cannot_fail = state.apply(0, &ClusterEntry::MigrationCommit { id: migration.id });
+        let id = migration.id;
+        if let Err(why) = state.apply(0, &ClusterEntry::MigrationCommit { id }) {
+            let reason = why.to_string();
+            let _cannot_fail = state.apply(0, &ClusterEntry::MigrationCancel { id, reason });
+            continue;
+        }
         let bytes = facts.bytes(&migration.slots) as i64;
         for (group, change) in [(migration.from, -bytes), (migration.to, bytes)] {
             for id in state.node_groups[&group].members() {
@@ -292,13 +305,5 @@ fn complete_running_work(state: &mut ClusterState, facts: &mut Facts) {
         if node.health == Health::New {
             node.health = Health::Up;
         }
-    }
-    let is_up = |id: &NodeId| facts.of(*id).health > Health::Down;
-    for group in state
-        .node_groups
-        .values_mut()
-        .filter(|group| is_up(&group.primary))
-    {
-        group.in_sync = group.replicas.iter().copied().filter(is_up).collect();
     }
 }

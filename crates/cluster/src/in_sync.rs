@@ -21,17 +21,21 @@ use holdfast_replication::primary::{AttachedReplica, ReplicaStage};
 
 use crate::Cluster;
 
-/// Returns the number of in-sync replicas that have not acknowledged the log up to `offset`.
-pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
+/// Returns the number of replicas that must still acknowledge the log up to `offset`. Every in-sync replica must, and
+/// at least `required` replicas in total. Outside the in-sync set, only a replica that declines promotion counts.
+pub fn lacking(cluster: &Cluster, view: &View, offset: u64, required: usize) -> usize {
     let Some(node_group) = view.my_node_group() else {
-        return 0;
+        return required;
     };
-    let connected = connected(cluster, &node_group.in_sync);
-    let have = connected
-        .iter()
-        .filter(|(_, replica)| replica.acked() >= offset)
-        .count();
-    node_group.in_sync.len() - have
+    let (mut members, mut others) = (0, 0);
+    for (node, replica) in connected(cluster, &node_group.replicas) {
+        if replica.acked() >= offset {
+            let is_member = node_group.in_sync.contains(&node);
+            members += usize::from(is_member);
+            others += usize::from(!is_member && declines_promotion(view, node));
+        }
+    }
+    (node_group.in_sync.len() - members).max(required.saturating_sub(members + others))
 }
 
 /// Returns `true` if this node is a replica that could not take over its primary's slots at a shutdown. To take over,

@@ -326,7 +326,7 @@ table! {
         .fixed();
     ClusterHealDelay, cluster_heal_delay: Duration => Directive::new("cluster-heal-delay", millis(1000, INT_MAX), "60000",
         "Milliseconds that a cluster with a shape waits before it replaces a dead node, or evens out memory or \
-         primaries.").cluster_wide();
+         primaries. A slot migration waits equally long for the replicas of its target.").cluster_wide();
     ClusterHostId, cluster_host_id: String => Directive::new("cluster-host-id", TEXT, "",
         "Name of the machine that runs this node; empty uses the node's IP address. Set it if nodes on one machine \
          have different addresses, as containers do.").check(single_line).identity();

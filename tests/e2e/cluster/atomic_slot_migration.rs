@@ -10,6 +10,7 @@ use holdfast_tests::slots::relay::Relay;
 use holdfast_tests::slots::{Answer, Nodes, fields, key_slot, torture, writers};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::{datasets, facts};
+use nix::sys::signal::Signal;
 
 const SLOW: (&str, &str) = ("cluster-slot-migration-max-rate", "500kb");
 
@@ -248,6 +249,72 @@ fn migration_to_a_full_target_fails_before_its_clients_do() -> Result<()> {
     wait_until("nothing is left behind", || Ok(raw_size(&mut target)? == 0))?;
     assert_eq!(size(&mut source)?, 300);
     Ok(())
+}
+
+#[test]
+fn keys_do_not_move_from_two_copies_to_one() -> Result<()> {
+    let (source, target, source_replica, target_replica) = (0, 1, 2, 3);
+    let mut nodes = Nodes::start(
+        4,
+        &[
+            ("repl-diskless-sync-delay", "0"),
+            ("cluster-failover-time", "3000"),
+        ],
+    )?;
+    let configure = |nodes: &Nodes, name, value| {
+        wait_until(name, || {
+            Ok(nodes.nodes[source]
+                .connect()?
+                .call(&["CONFIG", "SET", name, value])?
+                == Reply::ok())
+        })
+    };
+    configure(&nodes, "replica-lag-max", "600000")?;
+    configure(&nodes, "cluster-heal-delay", "1000")?;
+    nodes.replicate(source_replica, source)?;
+    nodes.replicate(target_replica, target)?;
+    nodes.wait_for_all("both replicas are in sync", |client| {
+        let info = client.text(&["CLUSTER", "INFO"])?;
+        Ok(info.contains("cluster_in_sync_replicas:1") && info.contains("cluster_raft_voters:3"))
+    })?;
+    fill(&nodes, 20)?;
+
+    // A replica that has shut down also declines promotion, but it is no copy.
+    nodes.nodes[target_replica]
+        .server
+        .take()
+        .context("it runs")?
+        .terminate()?;
+    let name = nodes.migrate(source, target, 0, 8000)?;
+    assert_eq!(nodes.wait_for_end(source, &name)?, "failed");
+    let row = nodes.migration(source, &name)?.context("it is known")?;
+    ensure!(
+        row["message"].contains("1 more of its replicas in sync"),
+        "{row:?}"
+    );
+    assert_eq!(size(&mut nodes.nodes[source].connect()?)?, 20);
+
+    // This time the replica is in sync at the start, and leaves the set during the migration.
+    configure(&nodes, "cluster-heal-delay", "600000")?;
+    nodes.nodes[target_replica].restart()?;
+    let mut client = nodes.nodes[target].connect()?;
+    let mut wait_for_members = |count: usize| {
+        let line = format!("cluster_in_sync_replicas:{count}");
+        wait_until(&line, || Ok(client.text(&["CLUSTER", "INFO"])?.contains(&line)))
+    };
+    wait_for_members(1)?;
+    nodes.nodes[target_replica].server()?.signal(Signal::SIGSTOP)?;
+    let name = nodes.migrate(source, target, 0, 16383)?;
+    wait_for_members(0)?;
+    wait_until("the migration waits", || {
+        let row = nodes.migration(source, &name)?.context("it is known")?;
+        ensure!(row["state"] != "success", "{row:?}");
+        Ok(row["message"].contains("1 more of its replicas in sync"))
+    })?;
+    nodes.nodes[target_replica].server()?.signal(Signal::SIGCONT)?;
+    assert_eq!(nodes.wait_for_end(source, &name)?, "success");
+    let mut replica = nodes.nodes[target_replica].connect()?;
+    wait_until("the replica has the keys", || Ok(size(&mut replica)? == 20))
 }
 
 #[test]

@@ -254,7 +254,12 @@ impl World {
                 .iter()
                 .all(|id| self.is_up(self.state.node_groups[id].primary));
             if can_run && self.rng.random_bool(0.5) {
-                self.apply(ClusterEntry::MigrationCommit { id: migration.id });
+                let (id, reason) = (migration.id, "too few copies".to_owned());
+                if self.state.missing_replicas(&migration) == 0 {
+                    self.apply(ClusterEntry::MigrationCommit { id });
+                } else if self.seconds.is_multiple_of(DELAY_SECONDS) {
+                    self.apply(ClusterEntry::MigrationCancel { id, reason });
+                }
             }
         }
         let voters: Vec<_> = self

@@ -209,6 +209,55 @@ fn a_failover_cancels_a_migration() {
 }
 
 #[test]
+fn a_migration_commits_only_while_the_target_has_enough_replicas_in_sync() {
+    let mut state = cluster();
+    let id = MigrationId::from_bytes([1; 20]);
+    let (from, to) = (fence(&state, 1), fence(&state, 2));
+    let in_sync = |fence, add: &[u8], remove: &[u8]| ClusterEntry::InSync {
+        fence,
+        add: add.iter().copied().map(node).collect(),
+        remove: remove.iter().copied().map(node).collect(),
+    };
+    let shape = Shape {
+        replicas: 1,
+        min_shards: 1,
+        max_shards: None,
+    };
+    let intend = |shape| {
+        ClusterEntry::SetIntent(Intent {
+            shape,
+            ..Intent::default()
+        })
+    };
+    let (slots, replica, primary) = (SlotSet::from_iter([7]), node(5), node(2));
+    apply(&mut state, &ClusterEntry::MigrationBegin { id, from, to, slots }).unwrap();
+    for (entry, may_commit) in [
+        (in_sync(from, &[4], &[]), true),
+        (intend(Some(shape)), false),
+        (intend(None), true),
+        (ClusterEntry::NodeJoin(newcomer(5, &[])), true),
+        (
+            ClusterEntry::SetReplica {
+                node: replica,
+                primary,
+            },
+            false,
+        ),
+        (in_sync(to, &[5], &[]), true),
+        (in_sync(to, &[], &[5]), false),
+        (in_sync(from, &[], &[4]), true),
+    ] {
+        apply(&mut state, &entry).unwrap();
+        let refusal = apply(&mut state.clone(), &ClusterEntry::MigrationCommit { id }).err();
+        assert_eq!(
+            refusal,
+            (!may_commit).then_some(Rejected::TooFewCopies),
+            "{entry:?}"
+        );
+    }
+}
+
+#[test]
 fn a_node_joins_once_and_leaves_empty() {
     let mut state = cluster();
     assert_eq!(

@@ -1,5 +1,6 @@
 //! The source side of slot migration: a thread that sends migrations one at a time. It retries a failed migration as
-//! long as the cluster state lists it as running. It cancels a migration whose keys do not fit into the target.
+//! long as the cluster state lists it as running. It cancels a migration whose keys do not fit into the target, or
+//! whose target has too few replicas in sync for `cluster-heal-delay`.
 //!
 //! ```text
 //!  connect, target clears the slots -> snapshot -> send the log until little is left -> pause writes, send the rest -> Commit
@@ -71,7 +72,7 @@ enum ExportError {
     LogGone,
     #[error("the target node group has no known primary")]
     NoTarget,
-    #[error("{0} replicas of the target have not acknowledged everything")]
+    #[error("the target needs {0} more of its replicas in sync")]
     Replicas(i64),
     #[error("ownership transfer failed: {0}")]
     Plane(String),
@@ -128,7 +129,7 @@ fn run(cluster: &Arc<Cluster>) {
         });
         let result = ExportAttempt::new(cluster, migration).and_then(ExportAttempt::run);
         cluster.migrations.set_position(None);
-        let result = result.or_else(|error| cancel_if_target_is_full(cluster, id, error));
+        let result = result.or_else(|error| cancel_if_retry_is_useless(cluster, id, error));
         let failures = due.get(&id).map_or(0, |(_, failures)| *failures);
         match result {
             Ok(()) => {}
@@ -157,17 +158,21 @@ fn run(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Cancels the migration if `error` says that the target is out of memory, because a retry would only fill the target
+/// Cancels the migration if the target is out of memory or has lost replicas, because a retry would only fill the target
 /// again. Returns an error if the migration should be retried.
-fn cancel_if_target_is_full(
+fn cancel_if_retry_is_useless(
     cluster: &Cluster,
     id: MigrationId,
     error: ExportError,
 ) -> Result<(), ExportError> {
-    if !matches!(&error, ExportError::Broken(SendError::Refused(reply)) if reply.starts_with("OOM ")) {
+    let reason = if matches!(&error, ExportError::Broken(SendError::Refused(reply)) if reply.starts_with("OOM "))
+    {
+        format!("{error} Raise maxmemory on the target, or migrate fewer slots.")
+    } else if matches!(error, ExportError::Replicas(_)) {
+        format!("{error}, and cluster-heal-delay has passed. Start, add or forget replicas of the target")
+    } else {
         return Err(error);
-    }
-    let reason = format!("{error} Raise maxmemory on the target, or migrate fewer slots.");
+    };
     tracing::warn!("Migration {id} failed: {reason}");
     propose(cluster, ClusterEntry::MigrationCancel { id, reason }).map_err(|_| error)
 }
@@ -194,6 +199,8 @@ struct CatchUp<'a> {
     /// The offset of the next byte to read from the replication log.
     read_to: u64,
     part: Vec<u8>,
+    /// The time since which the target has lacked replicas with the keys.
+    lacks_replicas_since: Option<Instant>,
 }
 
 impl<'a> ExportAttempt<'a> {
@@ -316,6 +323,7 @@ impl<'a> ExportAttempt<'a> {
             filter: SlotFilter::new(self.migration.slots.clone(), db),
             read_to: place,
             part: Vec::new(),
+            lacks_replicas_since: None,
         })
     }
 
@@ -396,22 +404,31 @@ impl<'a> ExportAttempt<'a> {
         }
     }
 
-    /// Returns `true` if the target's replicas have all the data sent so far. Only replicas that could be promoted in a
-    /// failover are considered.
+    /// Returns `true` if the target's in-sync replicas have all the data sent so far, and are enough for the commit.
+    /// Fails once that has not been so for `cluster-heal-delay`.
     fn replicas_caught_up(&self, rest: &mut CatchUp<'_>, time_limit: Duration) -> Result<bool, ExportError> {
         let ms = time_limit.as_millis().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"SYNCSLOTS", b"REPLICAS", ms.as_bytes()];
         let lacking = rest
             .sender
             .request_integer(&words, time_limit + self.time_limit())?;
-        if lacking > 0 {
-            let error = ExportError::Replicas(lacking).to_string();
-            let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
-            self.migrations()
-                .table
-                .note(id, now_ms, |status| status.last_error = error);
+        if lacking == 0 {
+            rest.lacks_replicas_since = None;
+            return Ok(true);
         }
-        Ok(lacking == 0)
+        let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
+        let error = ExportError::Replicas(lacking);
+        let since = rest.lacks_replicas_since.get_or_insert_with(|| {
+            tracing::warn!("Migration {id} is waiting: {error}");
+            Instant::now()
+        });
+        if since.elapsed() >= self.cluster.engine.config.cluster_heal_delay() {
+            return Err(error);
+        }
+        self.migrations()
+            .table
+            .note(id, now_ms, |status| status.last_error = error.to_string());
+        Ok(false)
     }
 
     /// Waits for the transactions that hold keys of the slots. Then pauses writes, sends the remaining changes and

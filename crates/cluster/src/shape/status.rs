@@ -121,8 +121,12 @@ impl Survey {
         };
         let migrations = state.migrations.values().filter_map(|migration| {
             let (from, to) = (primary(migration.from)?, primary(migration.to)?);
+            let wait = match state.missing_replicas(migration) {
+                0 => String::new(),
+                missing => format!(", which needs {missing} more of its replicas in sync"),
+            };
             Some(format!(
-                "Moving {} slots from {from} to {to}",
+                "Moving {} slots from {from} to {to}{wait}",
                 migration.slots.len()
             ))
         });

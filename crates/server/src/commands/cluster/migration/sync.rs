@@ -80,13 +80,16 @@ fn not_importing_error() -> ServerError {
     error("this connection is not importing slots")
 }
 
-/// Waits until all in-sync replicas have the data that this connection imported, or until the timeout expires. Replies
-/// with the number of in-sync replicas that still lack data. WAIT is unsuitable because it also counts replicas that
-/// cannot be promoted.
+/// Waits until all in-sync replicas, and as many as the migration requires, have the data that this connection imported,
+/// or until the timeout expires. Replies with the number of replicas that are still missing. WAIT is unsuitable because
+/// it also counts replicas that are not in sync.
 fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration) -> ServerResult {
-    if call.session.importing.is_none() {
-        return Err(not_importing_error());
-    }
+    let id = call
+        .session
+        .importing
+        .as_ref()
+        .ok_or_else(not_importing_error)?
+        .id;
     let offset = call.session.seen_to.min(server.engine.log.end_offset());
     server
         .replication
@@ -95,8 +98,12 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
     let server = Arc::clone(server);
     call.reply_later(async move {
         let lacking = || {
-            let cluster = server.cluster.get();
-            cluster.map_or(0, |cluster| in_sync::lacking(cluster, &cluster.view(), offset))
+            server.cluster.get().map_or(0, |cluster| {
+                let view = cluster.view();
+                let migration = view.state.migrations.get(&id);
+                let required = migration.map_or(0, |migration| view.state.required_replicas(migration));
+                in_sync::lacking(cluster, &view, offset, required)
+            })
         };
         let acknowledgements = server.engine.waits.notifier(WaitReason::Replication);
         let replicated = acknowledgements.until(|| (lacking() == 0).then_some(()));
