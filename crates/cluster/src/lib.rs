@@ -13,6 +13,7 @@
 //! bus_access    which peers may use the bus                   view_owner    the thread that applies views
 //! plane         the interface to the control plane            shape         keeps the stated shape
 //! obsolete      the keys of a removed node                    events        the history for CLUSTER EVENTS
+//! slot_owner    gives an empty slot to another node           requests      asks another node to do its part
 //! ```
 //!
 //! Command routing is in [`holdfast_engine::routing`].
@@ -34,6 +35,7 @@ pub mod plane;
 pub mod react;
 mod search;
 pub mod shape;
+pub mod slot_owner;
 pub mod slots;
 pub mod spread;
 pub mod stall;
@@ -44,6 +46,7 @@ pub mod cluster_wide;
 mod down_reason;
 mod feature_level;
 mod obsolete;
+mod requests;
 pub mod seeds;
 mod start;
 #[cfg(any(test, feature = "testing"))]

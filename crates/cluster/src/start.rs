@@ -17,7 +17,7 @@ use holdfast_storage::effects::DatabaseChange;
 use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
-use super::{Cluster, ViewOwner, convert, form, group, history, in_sync, react, shape};
+use super::{Cluster, ViewOwner, convert, form, group, history, in_sync, react, requests, shape};
 use crate::plane::ClusterControl;
 
 /// Maximum time between two status reports from this node to the control plane.
@@ -86,6 +86,7 @@ pub fn start(
     let (search, weak) = (Arc::downgrade(search), Arc::downgrade(&cluster));
     calls.answer_with(Box::new(move |request, deadline| match request.first() {
         Some(&shape::CALL_PREFIX) => Box::pin(shape::respond(weak.clone(), request)),
+        Some(&requests::CALL_PREFIX) => Box::pin(requests::respond(weak.clone(), request)),
         _ => Box::pin(crate::search::respond(search.clone(), request, deadline)),
     }));
     cluster.shape.calls.get_or_init(|| calls);

@@ -162,6 +162,77 @@ fn redis_cli_moves_every_key_and_finds_the_cluster_consistent() -> Result<()> {
 }
 
 #[test]
+fn no_node_takes_a_slot_from_an_owner_that_has_keys_in_it() -> Result<()> {
+    let nodes = Nodes::start(
+        3,
+        &[("cluster-databases", "4"), ("cluster-failover-time", "3000")],
+    )?;
+    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    let (mut source, mut target) = (from.connect()?, to.connect()?);
+    let key = key(0, "");
+    let assign = format!("CLUSTER SETSLOT 0 NODE {}", to.id);
+    for db in [0, 3] {
+        ok(&mut source, &format!("SELECT {db}"))?;
+        ok(&mut source, &format!("SET {key} {db}"))?;
+    }
+    ok(&mut target, &format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id))?;
+    ok(&mut source, &format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id))?;
+    for db in [0, 3] {
+        for node in nodes.nodes.iter().rev() {
+            let reply = format!("{:?}", node.connect()?.command(&assign)?);
+            ensure!(reply.contains("I still hold keys"), "{reply}");
+        }
+        ok(&mut source, &format!("SELECT {db}"))?;
+        let port = to.address.port();
+        ok(&mut source, &format!("MIGRATE 127.0.0.1 {port} {key} {db} 60000"))?;
+    }
+    ok(&mut target, &assign)?;
+    ok(&mut target, "SELECT 3")?;
+    wait_until("the target serves the key", || {
+        Ok(target.call(&["GET", &key])?.text() == Some("3"))
+    })
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
+    let nodes = Nodes::start(
+        2,
+        &[("cluster-databases", "4"), ("cluster-failover-time", "3000")],
+    )?;
+    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    let (mut source, key) = (from.connect()?, key(0, ""));
+    for db in [0, 3] {
+        ok(&mut source, &format!("SELECT {db}"))?;
+        ok(&mut source, &format!("SET {key} {db}"))?;
+    }
+    let run = |line: &str| run_redis_cli(&line.split(' ').collect::<Vec<_>>());
+    let reshard = format!(
+        "--cluster reshard {} --cluster-from {} --cluster-to {} --cluster-slots 1 --cluster-yes",
+        from.address, from.id, to.id
+    );
+    let fix = format!("--cluster fix {}", from.address);
+    for line in [&reshard, &fix] {
+        let (output, has_succeeded) = run(line)?;
+        ensure!(!has_succeeded && output.contains("database 3"), "{output}");
+    }
+    let port = to.address.port();
+    ok(&mut source, &format!("MIGRATE 127.0.0.1 {port} {key} 3 60000"))?;
+    wait_until("no slot is open", || {
+        run(&fix)?;
+        Ok(run(&format!("--cluster check {}", from.address))?.1)
+    })?;
+    let mut target = to.connect()?;
+    for db in ["0", "3"] {
+        ok(&mut target, &format!("SELECT {db}"))?;
+        wait_until("the target serves the key", || {
+            Ok(target.call(&["GET", &key])?.text() == Some(db))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn valkey_cli_reshards_and_rebalances_with_atomic_migration_needs_oracles() -> Result<()> {
     let nodes = Nodes::start(2, &[])?;

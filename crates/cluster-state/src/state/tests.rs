@@ -167,6 +167,16 @@ fn only_an_in_sync_replica_is_promoted() {
 }
 
 #[test]
+fn the_owner_keeps_its_keys_when_an_importer_takes_the_slot() {
+    let mut state = cluster();
+    let (slot, importer) = (7, Some(node(2)));
+    apply(&mut state, &ClusterEntry::MarkImporting { slot, importer }).unwrap();
+    let slots = SlotSet::from_iter([slot]);
+    apply(&mut state, &ClusterEntry::TakeSlots { node: node(2), slots }).unwrap();
+    assert_eq!(state.open_slots[&slot].importing, Some(node_group(1)));
+}
+
+#[test]
 fn a_failover_cancels_a_migration() {
     let mut state = cluster();
     let id = MigrationId::from_bytes([1; 20]);

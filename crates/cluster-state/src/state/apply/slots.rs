@@ -32,9 +32,11 @@ impl ClusterState {
         let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
         let keys_elsewhere: Vec<_> = marked
             .filter_map(|(slot, mark)| {
-                let source = mark
-                    .migrating_to
-                    .and(self.owner(*slot))
+                // The owner also keeps its keys if the importer takes the slot before the owner has marked it.
+                let is_source = mark.migrating_to.is_some() || mark.importing == to;
+                let source = self
+                    .owner(*slot)
+                    .filter(|_| is_source)
                     .map(|node_group| node_group.id);
                 let has_keys = [source, mark.importing].into_iter().flatten();
                 let importing = Some(has_keys.into_iter().find(|id| Some(*id) != to)?);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::plane::{Pending, PlaneError};
-use holdfast_cluster::{Cluster, failover};
+use holdfast_cluster::{Cluster, failover, slot_owner};
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::wait::WaitReason;
@@ -49,7 +49,7 @@ fn deferred_ok() -> ClusterReply {
     ClusterReply::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
 
-fn ok_after(pending: Pending<()>) -> ClusterReply {
+pub(super) fn ok_after(pending: Pending<()>) -> ClusterReply {
     ClusterReply::Later(Box::pin(async move {
         pending.await?;
         Ok("OK".to_owned())
@@ -236,7 +236,7 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         // Check again while nothing can write, because a new key would be lost with its slot.
         let keyspace = &cluster.engine.keyspace;
         let _pause = cluster.routing.slot_pause.hold(keyspace, mine.clone());
-        let _drain = super::setslot::drain(&cluster, &mine).await?;
+        let _drain = slot_owner::drain(&cluster, &mine).await?;
         if holdfast_cluster::slots::total(keyspace) > 0 {
             return Err(PlaneError::Failed(NOT_EMPTY.to_owned()));
         }

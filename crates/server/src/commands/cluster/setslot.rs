@@ -2,18 +2,16 @@
 //!
 //! Must not know: how keys are moved.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::plane::PlaneError;
-use holdfast_cluster::{Cluster, react, slots};
-use holdfast_cluster_state::state::{ClusterEntry, Fence};
+use holdfast_cluster::{react, slot_owner};
+use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_cluster_state::{NodeId, SlotSet};
-use holdfast_engine::transactions::protocol::Drain;
 
 use super::super::ServerError;
-use super::admin::{Outcome, agree, error, propose, slot, text};
+use super::admin::{Outcome, agree, error, ok_after, propose, slot, text};
 use super::job::{ClusterCall, ClusterReply};
 
 /// CLUSTER SETSLOT slot (MIGRATING node-id|IMPORTING node-id|NODE node-id|STABLE) [TIMEOUT ms]
@@ -31,7 +29,7 @@ pub fn set_slot(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let reply = match (&ask.args.get(3).to_ascii_lowercase()[..], words) {
         (b"migrating", [name]) => migrating(ask, slot, name),
         (b"importing", [name]) => importing(ask, slot, name),
-        (b"stable", []) => Ok(stable(ask, slot)),
+        (b"stable", []) => stable(ask, slot),
         (b"node", [name]) => give(ask, slot, name),
         _ => Err(error(
             "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP",
@@ -91,28 +89,11 @@ fn migrating(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
         // An open slot gets no new holds. The old ones must end first, because their keys could not migrate.
-        let _drain = drain(&cluster, &SlotSet::from_iter([slot])).await?;
+        let _drain = slot_owner::drain(&cluster, &SlotSet::from_iter([slot])).await?;
         let agreed = agree(&cluster, ClusterEntry::MarkMigrating { slot, to }).await;
         cluster.view_owner.applied().await;
         agreed
     })))
-}
-
-/// Waits until no transaction over nodes holds a key of `slots`. The result refuses new holds.
-pub(super) async fn drain(cluster: &Cluster, slots: &SlotSet) -> Result<Option<Drain>, PlaneError> {
-    let engine = &cluster.engine;
-    let mut drain = Drain::begin(engine, slots);
-    let is_drained = match drain.as_mut().filter(|_| engine.transactions.is_used()) {
-        Some(drain) => {
-            tokio::time::timeout(engine.config.cluster_transaction_timeout(), drain.wait()).await == Ok(true)
-        }
-        None => !slots.iter().any(|slot| engine.transactions.has_holds_near(slot)),
-    };
-    let held =
-        || "A transaction over several shards holds a key of the slot. See CLUSTER TRANSACTIONS".to_owned();
-    is_drained
-        .then_some(drain)
-        .ok_or_else(|| PlaneError::Failed(held()))
 }
 
 fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
@@ -130,9 +111,9 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     })))
 }
 
-fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> ClusterReply {
+fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> Outcome {
     let Some(marks) = ask.view.state.open_slots.get(&slot).copied() else {
-        return ok(ask);
+        return Ok(ok(ask));
     };
     let mut entries = Vec::new();
     if marks.migrating_to.is_some() && ask.owns(slot) {
@@ -140,61 +121,25 @@ fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> ClusterReply {
     }
     let mine = ask.view.my_node_group().map(|node_group| node_group.id);
     if marks.importing.is_some() && marks.importing == mine {
+        // `redis-cli --cluster fix` sees only database 0. No client could reach the other keys after it closes the slot.
+        if let Some(db) = slot_owner::database_with_keys(ask.cluster, slot, 1) {
+            return Err(error(format_args!(
+                "Can't stop importing hashslot {slot} while I still hold keys for it in database {db}: SELECT it, and \
+                 MIGRATE them to the slot's owner."
+            )));
+        }
         entries.push(ClusterEntry::MarkImporting { slot, importer: None });
     }
-    propose(ask, entries)
+    Ok(propose(ask, entries))
 }
 
 fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let to = ask.known_node(name)?.id;
     primary(ask, to)?;
-    let moved = SlotSet::from_iter([slot]);
-    // Stop writes and transactions before checking that the slot is empty. A key that was created after the check
-    // would be lost when the slot moves.
-    let pause = (ask.owns(slot) && to != ask.view.me).then(|| {
-        ask.cluster
-            .routing
-            .slot_pause
-            .hold(&ask.server.engine.keyspace, moved.clone())
-    });
     let state = &ask.view.state;
     let owner = state.owner(slot).map(|node_group| node_group.primary);
     if owner == Some(to) && !state.open_slots.contains_key(&slot) {
         return Ok(ok(ask)); // redis-cli sends this to every node, but the first call applied it everywhere
     }
-    let node_groups = [state.owner(slot), state.node_group_of(to)];
-    let fences: BTreeSet<_> = node_groups
-        .into_iter()
-        .flatten()
-        .map(|node_group| (node_group.id, node_group.epoch))
-        .collect();
-    let fences = fences
-        .into_iter()
-        .map(|(node_group, epoch)| Fence { node_group, epoch });
-    let entry = ClusterEntry::MoveSlots {
-        to,
-        slots: moved,
-        fences: fences.collect(),
-    };
-    let cluster = Arc::clone(ask.cluster);
-    Ok(ClusterReply::Later(Box::pin(async move {
-        let Some(_pause) = pause else {
-            return agree(&cluster, entry).await;
-        };
-        let _drain = drain(&cluster, &SlotSet::from_iter([slot])).await?;
-        if has_keys(&cluster, slot) {
-            return Err(PlaneError::Failed(format!(
-                "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
-            )));
-        }
-        let agreed = agree(&cluster, entry).await;
-        cluster.view_owner.applied().await;
-        agreed
-    })))
-}
-
-fn has_keys(cluster: &Cluster, slot: u16) -> bool {
-    let keyspace = &cluster.engine.keyspace;
-    let locked = keyspace.lock_one(keyspace.shard_of(slot));
-    (0..keyspace.databases()).any(|db| slots::count(&locked, db, slot) > 0)
+    Ok(ok_after(slot_owner::assign(ask.cluster, slot, to)))
 }
