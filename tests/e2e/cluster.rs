@@ -6,6 +6,7 @@ mod bus;
 mod cluster_wide;
 mod faults;
 mod lifecycle;
+mod new_shard;
 mod node_reports;
 mod promotion;
 mod pubsub;

@@ -7,6 +7,7 @@
 //! Must not know: how data is sent to replicas.
 
 pub mod messages;
+mod newcomers;
 pub mod rule;
 #[cfg(test)]
 mod simulation;
@@ -20,6 +21,14 @@ use holdfast_cluster_state::state::View;
 use holdfast_replication::primary::{AttachedReplica, ReplicaStage};
 
 use crate::Cluster;
+use crate::requests::{self, NodeRequest};
+
+/// Waits until `primary` knows that this node is its replica. If the primary is empty, its next write then waits for
+/// this node. Gives up after the failover time.
+pub async fn notify_primary(cluster: &Cluster, primary: NodeId) {
+    let timeout = cluster.routing.failover_time(&cluster.engine.config);
+    let _learns_it_later = requests::send(cluster, primary, NodeRequest::ApplyState, timeout).await;
+}
 
 /// Returns the number of replicas that must still acknowledge the log up to `offset`. Every in-sync replica must, and
 /// at least `required` replicas in total. Outside the in-sync set, only a replica that declines promotion counts.

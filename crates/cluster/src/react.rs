@@ -51,6 +51,10 @@ pub(crate) fn apply(cluster: &Arc<Cluster>, applied: &mut Option<Arc<View>>) {
 }
 
 fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
+    // This comes first, because a new cluster accepts writes as soon as its slots are noted as covered.
+    if let Some(before) = before {
+        in_sync::watch::note_newcomers(cluster, before, view);
+    }
     cluster.routing.note_coverage(view);
     cluster.log_state_change(&cluster.engine.config, view);
     let mut lost = before.map(|before| lost(before, view)).unwrap_or_default();

@@ -25,6 +25,8 @@ const RESPONSE_BUDGET_BYTES: u64 = 1 << 20;
 pub(crate) enum NodeRequest {
     /// Gives one of its slots to the primary with the ID `to`.
     GiveSlot { slot: u16, to: String },
+    /// Only applies the cluster state.
+    ApplyState,
 }
 
 /// The revision of the cluster state after the request, or the error reply without its code.
@@ -82,6 +84,7 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
             job.await
                 .map_err(|error| PlaneError::Unknown(error.to_string()))?
         }
+        NodeRequest::ApplyState => Ok(()),
     }
 }
 

@@ -135,6 +135,10 @@ impl ClusterHooks for Cluster {
         in_sync::watch::acknowledged(self, replica);
     }
 
+    fn is_sync_urgent(&self, node: NodeId) -> bool {
+        self.in_sync.is_newcomer(node) || self.engine.keyspace.is_empty()
+    }
+
     fn may_connect(&self) -> bool {
         self.plane().group().is_confirmed
     }

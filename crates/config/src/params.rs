@@ -680,7 +680,7 @@ table! {
         "Send a full synchronization without a file.");
     ReplDisklessSyncDelay, repl_diskless_sync_delay: Duration =>
         Directive::new("repl-diskless-sync-delay", seconds(0, INT_MAX), "5",
-        "Seconds to wait for more replicas before a full synchronization.");
+        "Seconds to wait for more replicas before a full synchronization. An empty cluster node does not wait.");
     ReplDisklessSyncMaxReplicas, repl_diskless_sync_max_replicas: usize =>
         Directive::new("repl-diskless-sync-max-replicas", count(0, INT_MAX), "0",
         "Start a diskless sync early once this many replicas are waiting; 0 always waits for the full delay.");

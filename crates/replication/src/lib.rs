@@ -91,6 +91,9 @@ pub trait ClusterHooks: Send + Sync {
     /// Returns the offset that `node` has acknowledged. Returns `None` unless `node` is an in-sync replica or is
     /// becoming one.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
+    /// Returns `true` if the full sync of `node` must not wait for other replicas, because there is next to nothing to
+    /// send. The caller must hold no locks.
+    fn is_sync_urgent(&self, node: NodeId) -> bool;
     /// Returns `false` while this node may be a copy of a running replica. Its connection to the primary would replace
     /// that of the original. The cluster wakes the replica thread when the result changes to `true`.
     fn may_connect(&self) -> bool;

@@ -60,6 +60,9 @@ fn a_replica_without_data_is_not_offered_to_clients() -> Result<()> {
     // The long delay keeps the primary from sending its data.
     let nodes = nodes::start(3, &[("repl-diskless-sync-delay", "3600")])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+    wait_until("the primary has data", || {
+        Ok(nodes[0].call(&["SET", "a", "1"])? == Reply::ok())
+    })?;
     let (primary, port) = (nodes[0].text(&["CLUSTER", "MYID"])?, nodes[1].address()?.port());
     nodes[1].text(&["CLUSTER", "REPLICATE", &primary])?;
     wait_until("the replica waits for the data", || {

@@ -23,6 +23,7 @@ use holdfast_replication::primary::AttachedReplica;
 use parking_lot::Mutex;
 
 use super::messages::{HeldMessages, OutgoingMessage};
+use super::newcomers::Newcomers;
 use super::rule::{Due, InSyncLimits, Replica, Rule};
 use super::{connected, declines_promotion};
 use crate::stall::AofProgress;
@@ -33,6 +34,8 @@ const BLOCKED_AFTER_MS: u64 = 2000;
 /// Explains blocked writes in the log and in INFO.
 const BLOCKED_REASON: &str = "a replica does not acknowledge and its removal from the in-sync set is not committed. Most \
     voters are unreachable or their disks hang. Repair them or set replication-acks to none";
+/// Explains in INFO why the first writes of a shard wait.
+const NEW_SHARD_REASON: &str = "the first replica of this shard is not in sync yet";
 
 /// Tracks the replicas that must acknowledge a write before the client gets its reply.
 #[derive(Debug, Default)]
@@ -45,6 +48,7 @@ struct Inner {
     /// The replicas that must acknowledge each write: the in-sync set, plus those about to join it.
     awaited: Vec<Awaited>,
     rule: Rule,
+    newcomers: Newcomers,
     aof_progress: AofProgress,
     /// True while a proposal is in flight.
     is_proposing: bool,
@@ -91,9 +95,16 @@ impl Watch {
         self.0.lock().rule.slow().count()
     }
 
-    /// Returns the reason why writes get no replies, if they wait for a replica that cannot be removed.
+    /// Returns the reason why writes get no replies, if they wait for a new replica or for one that cannot be removed.
     pub fn blocked_reason(&self) -> Option<&'static str> {
-        self.0.lock().is_blocked.then_some(BLOCKED_REASON)
+        let inner = self.0.lock();
+        let is_new = inner.holds_replies && inner.newcomers.are_awaited();
+        (inner.is_blocked.then_some(BLOCKED_REASON)).or(is_new.then_some(NEW_SHARD_REASON))
+    }
+
+    /// Returns `true` if `node` was assigned to this primary while it was empty, and is not in sync yet.
+    pub fn is_newcomer(&self, node: NodeId) -> bool {
+        self.0.lock().newcomers.contains(node)
     }
 
     /// Returns the offset that a replica has acknowledged. Returns `Some` only for replicas that are in the in-sync set
@@ -135,6 +146,27 @@ impl Awaited {
 pub fn refresh(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     // Read the view while holding the lock, so that an older view never replaces a newer one.
+    inner.follow(cluster, &cluster.view());
+    inner.publish(cluster);
+}
+
+/// Records the replicas that `view` assigns to this primary, if it is empty. The caller must hold no locks.
+pub fn note_newcomers(cluster: &Cluster, before: &View, view: &View) {
+    let Some(node_group) = view.my_node_group().filter(|_| view.is_primary()) else {
+        return;
+    };
+    let is_new = |node: &NodeId| {
+        let old = before.state.nodes.get(node);
+        old.is_none_or(|old| old.node_group != node_group.id)
+    };
+    let nodes: Vec<NodeId> = node_group.replicas.iter().copied().filter(is_new).collect();
+    if nodes.is_empty() || cluster.engine.is_loading() || !cluster.engine.keyspace.is_empty() {
+        return;
+    }
+    let mut inner = cluster.in_sync.0.lock();
+    // Follow the view first, because a new epoch resets the state.
+    inner.follow(cluster, &cluster.view());
+    inner.newcomers.add(cluster, nodes);
     inner.follow(cluster, &cluster.view());
     inner.publish(cluster);
 }
@@ -295,6 +327,7 @@ impl Inner {
             .gate
             .set_strict_reads(self.holds_replies && !node_group.replicas.is_empty());
         self.least = config.min_in_sync_replicas();
+        self.newcomers.update(cluster, view, node_group);
         let candidates = self
             .rule
             .candidates()
@@ -359,6 +392,9 @@ impl Inner {
             .is_stuck_for(&cluster.engine, Duration::from_millis(max_lag_ms / 2))
         {
             due.remove.clear();
+        }
+        if self.newcomers.wait_for_voters(cluster, view) {
+            due.add.clear();
         }
         due
     }
@@ -426,7 +462,8 @@ impl Inner {
             .engine
             .set_too_few_in_sync(has_too_few, self.is_long_outage);
         let gate = &cluster.engine.gate;
-        if !self.holds_replies || (self.awaited.is_empty() && !has_too_few) {
+        let holds_writes = has_too_few || self.newcomers.are_awaited();
+        if !self.holds_replies || (self.awaited.is_empty() && !holds_writes) {
             if std::mem::take(&mut self.is_on) {
                 gate.turn_off(GateSource::InSyncReplicas);
             }
@@ -452,7 +489,7 @@ impl Inner {
                 self.on_time().all(|awaited| awaited.received >= end)
             };
             gate.set_stuck_source(GateSource::InSyncReplicas, may_read);
-            if !has_too_few {
+            if !holds_writes {
                 gate.advance(GateSource::InSyncReplicas, in_sync.received);
             }
         }

@@ -101,6 +101,8 @@ struct WaitingReplica {
     replica: Arc<AttachedReplica>,
     kind: SyncKind,
     since: Instant,
+    /// True if `repl-diskless-sync-delay` does not apply.
+    is_urgent: bool,
     /// The sync must not start before this time. The time is set later for a replica that was previously disconnected
     /// because it fell too far behind.
     not_before: Instant,
@@ -139,10 +141,13 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<AttachedReplica>) -> o
         content: replica.who.content,
         codec: replica.codec,
     };
+    let is_urgent =
+        (replication.hooks().zip(replica.node)).is_some_and(|(hooks, node)| hooks.is_sync_urgent(node));
     primary.syncs.waiting.lock().push(WaitingReplica {
         replica: Arc::clone(replica),
         kind,
         since: now,
+        is_urgent,
         not_before: now + penalty.unwrap_or_default(),
         start,
     });
@@ -185,7 +190,7 @@ pub fn start_if_due(replication: &Arc<Replication>) -> bool {
 }
 
 /// Returns the kind of snapshot to start now, or `None` if it is too early. A snapshot starts when a replica has waited
-/// long enough, or when enough replicas are waiting for the same kind.
+/// long enough or is urgent, or when enough replicas are waiting for the same kind.
 fn due(replication: &Replication, waiting: &[WaitingReplica]) -> Option<SyncKind> {
     let config = &replication.engine.config;
     let now = Instant::now();
@@ -194,7 +199,7 @@ fn due(replication: &Replication, waiting: &[WaitingReplica]) -> Option<SyncKind
     let ready = || waiting.iter().filter(|w| w.not_before <= now);
     let oldest = ready().find(|w| {
         let count = ready().filter(|other| other.kind == w.kind).count();
-        w.kind.on_disk || now - w.since >= delay || (enough > 0 && count >= enough)
+        w.kind.on_disk || w.is_urgent || now - w.since >= delay || (enough > 0 && count >= enough)
     });
     oldest.map(|w| w.kind)
 }

@@ -211,7 +211,7 @@ fn restore_is_incomplete_until_the_replicas_have_the_keys() -> Result<()> {
     let nodes = cluster(2, &["0 16383"], &path)?;
     let (primary, replica) = (nodes[0].server()?, nodes[1].server()?);
     nodes[1].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
-    wait_for_reply(primary, "INFO replication", "state=online")?;
+    wait_for_reply(primary, "CLUSTER INFO", "cluster_in_sync_replicas:1")?;
     // The replica stays a live member, but cannot connect to its primary.
     run(
         primary,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::plane::{Pending, PlaneError};
-use holdfast_cluster::{Cluster, failover, slot_owner};
+use holdfast_cluster::{Cluster, failover, in_sync, slot_owner};
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::wait::WaitReason;
@@ -414,7 +414,15 @@ pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             "To set a master the node must be empty and without assigned slots.",
         ));
     }
-    Ok(propose(ask, vec![ClusterEntry::SetReplica { node: me, primary }]))
+    let cluster = Arc::clone(ask.cluster);
+    let pending = cluster
+        .plane()
+        .propose(ClusterEntry::SetReplica { node: me, primary });
+    Ok(ok_after(Box::pin(async move {
+        pending.await?;
+        in_sync::notify_primary(&cluster, primary).await;
+        Ok(())
+    })))
 }
 
 /// Turns a replica into a primary without slots or keys.
