@@ -86,16 +86,20 @@ fn instruction_counts_match_needs_baseline() -> Result<()> {
     let mut profiler = Profiler::start(1, false)?;
     let (mut updated, mut changes) = (other_lines.join("\n") + "\n", Vec::new());
     for command in COMMANDS {
-        // Now and then a run has about 4% more instructions, so take the lowest of three.
+        let prefix = format!("{platform} {command}: ");
+        let expected = recorded.iter().find_map(|line| line.strip_prefix(&prefix));
+        let expected = expected.map_or(Ok(0), str::parse::<u64>)?;
+        let differs = |count: u64| count.abs_diff(expected) * 100 > expected * TOLERANCE_PERCENT;
+        // Now and then a run has about 4% more instructions, so a new count is the lowest of three.
         let mut count = u64::MAX;
         for _ in 0..3 {
             count = count.min(profiler.count(command, PIPELINE, None)?);
+            if !update && !differs(count) {
+                break;
+            }
         }
-        let prefix = format!("{platform} {command}: ");
         updated += &format!("{prefix}{count}\n");
-        let expected = recorded.iter().find_map(|line| line.strip_prefix(&prefix));
-        let expected = expected.map_or(Ok(0), str::parse::<u64>)?;
-        if count.abs_diff(expected) * 100 > expected * TOLERANCE_PERCENT {
+        if differs(count) {
             changes.push(format!("{command}: {expected} -> {count}"));
         }
     }

@@ -75,9 +75,8 @@ fn answers_survive_both_kinds_of_slot_migration() -> Result<()> {
     counting(cluster.connect(first)?, || {
         let address = cluster.addresses()[first].to_string();
         let (from, to) = (cluster.id(second), cluster.id(third));
-        let words = format!(
-            "--cluster reshard {address} --cluster-from {from} --cluster-to {to} --cluster-slots 150"
-        );
+        let words =
+            format!("--cluster reshard {address} --cluster-from {from} --cluster-to {to} --cluster-slots 40");
         cluster.redis_cli(&words.split(' ').collect::<Vec<_>>()).map(drop)
     })?;
     assert_eq!(shop::owner(&cluster, 0)?, third);

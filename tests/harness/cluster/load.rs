@@ -20,6 +20,8 @@ const TIMEOUT: Duration = Duration::from_millis(1000);
 /// How long a probe waits for its reply before it is retried. A probe is a write that tests whether a slot accepts
 /// writes again.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Number of slots that are written with one pipeline.
+const PROBE_BATCH_SLOTS: u16 = 128;
 /// Delay before retrying after a failed write.
 const BACK_OFF: Duration = Duration::from_millis(2);
 /// Number of keys that the final check reads with each MGET.
@@ -296,12 +298,16 @@ pub const PROBES: [u16; 9] = [0, 2730, 5460, 5461, 8192, 10922, 10923, 13653, 16
 /// Fails if a slot does not become writable in time.
 pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
     let mut client = client(cluster);
-    for slot in 0..SLOTS {
+    let mut first = 0;
+    while first < SLOTS {
         let mut last = String::new();
-        let waited = wait_until("a slot is writable", || match probe(&mut client, slot) {
-            Ok(()) => Ok(true),
+        let waited = wait_until("a slot is writable", || match probe_from(&mut client, first) {
+            Ok(written) => {
+                first += written;
+                Ok(true)
+            }
             Err(why) => {
-                last = why;
+                last = format!("slot {first}: {why:#}");
                 client = self::client(cluster);
                 Ok(false)
             }
@@ -309,6 +315,23 @@ pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
         waited.with_context(|| format!("{last}\n{}", cluster.logs()))?;
     }
     Ok(())
+}
+
+/// Sends writes for the slots from `first` on to its owner, in one pipeline. Returns the number of slots before the first
+/// rejected one. Fails if `first` is rejected.
+fn probe_from(client: &mut Routed, first: u16) -> Result<u16> {
+    let slots = first..SLOTS.min(first + PROBE_BATCH_SLOTS);
+    let keys: Vec<_> = slots
+        .map(|slot| format!("{{{}}}probe", tags()[usize::from(slot)]))
+        .collect();
+    let commands: Vec<Vec<&[u8]>> = keys
+        .iter()
+        .map(|key| vec![b"SET", key.as_bytes(), b"1"])
+        .collect();
+    let replies = client.call_all(first, &commands)?;
+    let written = replies.iter().take_while(|reply| **reply == Reply::ok()).count();
+    ensure!(written > 0, "{:?}", replies.first());
+    Ok(written.try_into()?)
 }
 
 /// Stops the writers and checks that every write confirmed by a replica is still stored. Returns the number of
