@@ -22,7 +22,7 @@ fn is_reported(server: &Server, text: &str) -> Result<()> {
 }
 
 #[test]
-fn panic_without_data_change_closes_only_the_connection() -> Result<()> {
+fn panic_without_data_change_closes_only_the_connection_needs_debug() -> Result<()> {
     // With each of these arguments, the DEBUG PANIC command itself panics, rather than a later command.
     for phase in ["HERE", "LOCKED", "UNLOCKED"] {
         let mut server = Server::start(Role::Subject, &Options::new().threads(1))?;
@@ -44,7 +44,7 @@ fn panic_without_data_change_closes_only_the_connection() -> Result<()> {
 }
 
 #[test]
-fn panic_with_unlogged_change_stops_the_server() -> Result<()> {
+fn panic_with_unlogged_change_stops_the_server_needs_debug() -> Result<()> {
     for (phase, commands, keys) in [
         ("CHANGED", vec!["SET b 1"], 1),
         ("LOGGED", vec!["SET b 1"], 2),
@@ -79,7 +79,7 @@ fn panic_with_unlogged_change_stops_the_server() -> Result<()> {
 }
 
 #[test]
-fn panic_with_unlogged_deletion_by_a_server_command_stops_the_server() -> Result<()> {
+fn panic_with_unlogged_deletion_by_a_server_command_stops_the_server_needs_debug() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new())?;
     let mut client = connect(&server)?;
     for command in [
@@ -98,7 +98,7 @@ fn panic_with_unlogged_deletion_by_a_server_command_stops_the_server() -> Result
 }
 
 #[test]
-fn a_save_that_panics_has_failed() -> Result<()> {
+fn a_save_that_panics_has_failed_needs_debug() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new())?;
     let mut client = connect(&server)?;
     client.command("SET a 1")?;
