@@ -1,13 +1,15 @@
-//! A small blocking client for RESP2 and RESP3 over TCP.
+//! A small blocking client for RESP2 and RESP3 over TCP or TLS.
 //!
 //! Every read has a deadline, so a hung server fails a test instead of stalling it. The client knows no specific
 //! commands.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rustls::ClientConnection;
 
 use crate::reply::{DecodeError, Reply, encode_command};
 
@@ -17,6 +19,7 @@ pub const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 /// One connection.
 pub struct Client {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     address: SocketAddr,
     /// Received bytes. Those before `read_at` have been consumed.
     buffer: Vec<u8>,
@@ -48,11 +51,25 @@ impl Client {
         stream.set_nodelay(true)?;
         Ok(Client {
             stream,
+            tls: None,
             address,
             buffer: Vec::new(),
             read_at: 0,
             timeout: REPLY_TIMEOUT,
         })
+    }
+
+    /// Uses TLS from now on, and accepts any certificate. The handshake takes place with the first command.
+    ///
+    /// # Errors
+    /// Fails if the TLS library cannot be set up.
+    pub fn start_tls(&mut self) -> Result<()> {
+        let config = crate::tls::client_config(rustls::crypto::aws_lc_rs::default_provider())?;
+        self.tls = Some(Box::new(ClientConnection::new(
+            Arc::new(config),
+            self.address.ip().into(),
+        )?));
+        Ok(self.stream.set_read_timeout(Some(self.timeout))?)
     }
 
     /// Returns the server's address.
@@ -108,9 +125,14 @@ impl Client {
     /// # Errors
     /// Fails if the connection is broken.
     pub fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
-        self.stream
-            .write_all(bytes)
-            .with_context(|| format!("writing to {}", self.address))
+        let written = match &mut self.tls {
+            Some(tls) => {
+                let mut stream = rustls::Stream::new(&mut **tls, &mut self.stream);
+                stream.write_all(bytes).and_then(|()| stream.flush())
+            }
+            None => self.stream.write_all(bytes),
+        };
+        written.with_context(|| format!("writing to {}", self.address))
     }
 
     /// Sends commands in one write and reads one reply for each.
@@ -247,7 +269,10 @@ impl Client {
         self.buffer.append(&mut vec![0; chunk]);
         self.stream
             .set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
-        let outcome = self.stream.read(&mut self.buffer[old..]);
+        let outcome = match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.stream).read(&mut self.buffer[old..]),
+            None => self.stream.read(&mut self.buffer[old..]),
+        };
         self.buffer.truncate(old + *outcome.as_ref().unwrap_or(&0));
         match outcome {
             Ok(count) => Ok(Some(count)),

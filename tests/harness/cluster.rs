@@ -2,7 +2,10 @@
 //! freeze and partition nodes under write load, then check whether any acknowledged write was lost.
 //!
 //! ```text
-//! cluster.rs    forms the cluster; kills nodes and restarts them at the same or a new address
+//! cluster.rs    starts, kills and queries nodes; restarts them at the same or a new address
+//! setup.rs      the description of a cluster
+//! formation.rs  gives the nodes their roles
+//! machines.rs   faults of the nodes' processes and disks
 //! redis_cli.rs  runs redis-cli, which forms the cluster
 //! client.rs     a client that caches the slot map and follows redirections
 //! load.rs       writers of numbered keys with WAIT 1, and the check of acknowledged writes
@@ -13,8 +16,8 @@
 //! odd.rs        clock skew and clock jumps; a full disk under the Raft log
 //! ```
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -26,24 +29,28 @@ use crate::ask::info;
 use crate::client::Client;
 use crate::clocks::WallClock;
 use crate::faults::SmallDisk;
-use crate::namespaces::Network;
+use crate::namespaces::{Host, Network};
 use crate::ports::{free_cluster_ports, free_port};
 use crate::server::{Options, Role, Server};
+use crate::tls::{ECDSA_P256, write_certificate};
 use crate::wait::wait_until;
 
 pub mod client;
 pub mod counting;
+mod formation;
 pub mod kills;
 pub mod load;
+pub(crate) mod machines;
 pub mod moved;
 pub mod odd;
 pub mod partitions;
 mod redis_cli;
 mod setup;
+pub(crate) mod timeline;
 pub mod torture;
 
 pub use redis_cli::{redis_cli, run_redis_cli};
-pub use setup::Setup;
+pub use setup::{Formation, Setup};
 
 /// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
@@ -68,6 +75,12 @@ pub struct NodeLocation {
     standalone: u16,
     /// The sentinel port, or 0 if there is none.
     sentinel: u16,
+    /// The admin port, or 0 if there is none.
+    admin: u16,
+    /// The TLS port, or 0 if there is none.
+    tls: u16,
+    /// The standalone port with TLS, or 0 if there is none.
+    standalone_tls: u16,
 }
 
 /// A node, whose address and directory survive restarts.
@@ -88,109 +101,161 @@ pub struct Cluster {
     network: Option<Arc<Network>>,
     clocks: Vec<WallClock>,
     disk: Option<SmallDisk>,
-    _dir: TempDir,
+    /// The locations of the first nodes, which are known before any node starts.
+    first_places: Vec<NodeLocation>,
+    dir: TempDir,
+}
+
+impl NodeLocation {
+    fn new(host: usize, setup: &Setup) -> Result<NodeLocation> {
+        // On a dedicated host, every port is free.
+        let (port, bus) = match setup.hosts {
+            true => (6379, 16379),
+            false => free_cluster_ports()?,
+        };
+        let optional_port = |is_wanted: bool, usual: u16| match (is_wanted, setup.hosts) {
+            (false, _) => Ok(0),
+            (true, true) => Ok(usual),
+            (true, false) => free_port(),
+        };
+        Ok(NodeLocation {
+            host,
+            port,
+            bus,
+            standalone: optional_port(setup.standalone, 6380)?,
+            sentinel: optional_port(setup.sentinel, 26379)?,
+            admin: optional_port(setup.admin, 9121)?,
+            tls: optional_port(setup.tls, 6381)?,
+            standalone_tls: optional_port(setup.tls && setup.standalone, 6382)?,
+        })
+    }
 }
 
 impl Cluster {
-    /// Starts the nodes, forms a cluster with `redis-cli --cluster create`, and waits until all replicas are
-    /// replicating.
+    /// Starts the nodes and gives them their roles. If they get slots, also waits until all replicas are in sync.
     ///
     /// # Errors
     /// Fails if a program is missing or the cluster does not form. The error includes the logs.
     pub fn start(setup: Setup) -> Result<Cluster> {
-        let dir = tempfile::Builder::new().prefix("holdfast-cluster-").tempdir()?;
-        let count = setup.primaries * (1 + setup.replicas);
+        let cluster = Cluster::start_without_waiting(setup)?;
+        if matches!(cluster.setup.formation, Formation::Assigned | Formation::Seeds) {
+            cluster.wait_until_healthy()?;
+        }
+        Ok(cluster)
+    }
+
+    /// Like [`Cluster::start`], but returns as soon as the last command of the formation has been sent.
+    ///
+    /// # Errors
+    /// Fails if a program is missing or a command is refused. The error includes the logs.
+    pub fn start_without_waiting(setup: Setup) -> Result<Cluster> {
+        let count = setup.node_count();
         let network = match setup.hosts {
-            true => Some(Arc::new(Network::new(count + 2)?)),
+            true => Some(Arc::new(Network::new(count + setup.free_hosts + 2)?)),
             false => None,
         };
         let clocks = setup.clocks.iter().map(|ahead| WallClock::new(*ahead));
         let mut cluster = Cluster {
             clocks: clocks.collect::<Result<_>>()?,
             disk: setup.small_disk.map(SmallDisk::new).transpose()?,
+            first_places: (0..count)
+                .map(|node| NodeLocation::new(node, &setup))
+                .collect::<Result<_>>()?,
             setup,
             nodes: Vec::new(),
             network,
-            _dir: dir,
+            dir: tempfile::Builder::new().prefix("holdfast-cluster-").tempdir()?,
         };
-        for number in 0..count {
-            let own = cluster._dir.path().join(format!("node{number}"));
-            std::fs::create_dir(&own)?;
-            // On a dedicated host, every port is free.
-            let (port, bus) = match cluster.setup.hosts {
-                true => (6379, 16379),
-                false => free_cluster_ports()?,
-            };
-            let optional_port = |is_wanted: bool, usual: u16| match (is_wanted, cluster.setup.hosts) {
-                (false, _) => Ok(0),
-                (true, true) => Ok(usual),
-                (true, false) => free_port(),
-            };
-            let place = NodeLocation {
-                standalone: optional_port(cluster.setup.standalone, 6380)?,
-                sentinel: optional_port(cluster.setup.sentinel, 26379)?,
-                host: number,
-                port,
-                bus,
-            };
-            let mut options = cluster
-                .options(number, &own)?
-                .directive("cluster-enabled", "yes")
-                .directive("repl-diskless-sync-delay", "0");
-            for (name, value) in &cluster.setup.directives {
-                options = options.directive(name, value);
-            }
-            if let Some(zone) = cluster.setup.zones.get(number) {
-                options = options.directive("availability-zone", zone);
-            }
-            let server = cluster.launch(place, &options)?;
-            cluster.nodes.push(Node {
-                options,
-                place,
-                address: server.address(),
-                id: String::new(),
-                server: Some(server),
-                stopped: false,
-            });
-            let id = cluster.ask(number, "CLUSTER MYID")?;
-            cluster.nodes[number].id = id;
+        if cluster.setup.tls {
+            write_certificate(&cluster.certificate(), ECDSA_P256)?;
         }
-        if cluster.setup.primaries == 1 {
-            cluster.form_one_shard().with_context(|| cluster.logs())?;
-            cluster.wait_until_healthy()?;
-            return Ok(cluster);
+        for _ in 0..count {
+            cluster.add_node(&[])?;
         }
-        let mut words = vec!["--cluster".to_owned(), "create".to_owned()];
-        words.extend(cluster.nodes.iter().map(|node| node.address.to_string()));
-        words.push("--cluster-replicas".to_owned());
-        words.push(cluster.setup.replicas.to_string());
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let output_text = cluster.redis_cli(&words).with_context(|| cluster.logs())?;
-        ensure!(
-            output_text.contains("[OK] All 16384 slots covered."),
-            "{output_text}"
-        );
-        cluster.wait_until_healthy()?;
+        cluster.form().with_context(|| cluster.logs())?;
         Ok(cluster)
     }
 
-    /// Makes the first node the primary of all slots and of all other nodes. redis-cli needs three primaries.
-    fn form_one_shard(&self) -> Result<()> {
-        self.ask(0, "CLUSTER ADDSLOTSRANGE 0 16383")?;
-        let (first, id) = (&self.nodes[0], self.id(0));
-        let meet = format!(
-            "CLUSTER MEET {} {} {}",
-            first.address.ip(),
-            first.place.port,
-            first.place.bus
-        );
-        for node in 1..self.count() {
-            wait_until("the node joins", || Ok(self.ask(node, &meet).is_ok()))?;
-            wait_until("the node is a replica", || {
-                Ok(self.ask(node, &format!("CLUSTER REPLICATE {id}")).is_ok())
-            })?;
+    /// Starts another node, and returns its index. `directives` override those of the setup. The node joins only if it
+    /// has seeds; otherwise call [`Cluster::meet`].
+    ///
+    /// # Errors
+    /// Fails if the node does not start, or no host is free.
+    pub fn add_node(&mut self, directives: &[(&str, &str)]) -> Result<usize> {
+        let node = self.count();
+        ensure!(!self.setup.hosts || node < self.clients(), "no host is free");
+        let place = match self.first_places.get(node) {
+            Some(place) => *place,
+            None => NodeLocation::new(node, &self.setup)?,
+        };
+        std::fs::create_dir_all(self.data_dir(node))?;
+        self.nodes.push(Node {
+            options: self.options(node)?,
+            place,
+            address: self.address_at(place),
+            id: String::new(),
+            server: None,
+            stopped: false,
+        });
+        for (name, value) in directives {
+            self.set_at_next_start(node, name, value);
+        }
+        self.restart_node(node)?;
+        self.update_id(node)?;
+        Ok(node)
+    }
+
+    /// Asks a node for its ID, which changes when the node loses its cluster file or is reset.
+    ///
+    /// # Errors
+    /// Fails if the node does not reply.
+    pub fn update_id(&mut self, node: usize) -> Result<()> {
+        if self.setup.formation != Formation::Replication {
+            self.nodes[node].id = self.ask(node, "CLUSTER MYID")?;
         }
         Ok(())
+    }
+
+    /// Adds a directive to a node's command line, where it overrides the earlier ones.
+    pub fn set_at_next_start(&mut self, node: usize, name: &str, value: &str) {
+        let options = &mut self.nodes[node].options;
+        *options = std::mem::take(options).directive(name, value);
+    }
+
+    /// Gives all nodes a password from their next start on. The caller must have stopped them.
+    pub fn set_password(&mut self, password: &str) {
+        self.setup.password = Some(password.to_owned());
+    }
+
+    /// Returns a node's data directory.
+    pub fn data_dir(&self, node: usize) -> PathBuf {
+        let own = self.setup.dirs.get(node).cloned();
+        own.unwrap_or_else(|| self.dir.path().join(format!("node{node}")))
+    }
+
+    /// Returns the address of a node's own port.
+    pub fn address(&self, node: usize) -> SocketAddr {
+        self.nodes[node].address
+    }
+
+    /// Returns the address of a node's cluster bus.
+    pub fn bus_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.address(node).ip(), self.nodes[node].place.bus)
+    }
+
+    /// Returns the address of a node's admin port.
+    pub fn admin_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.address(node).ip(), self.nodes[node].place.admin)
+    }
+
+    /// Returns the address of a node's TLS port.
+    pub fn tls_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.address(node).ip(), self.nodes[node].place.tls)
+    }
+
+    /// Returns the address of a node's standalone port with TLS.
+    pub fn standalone_tls_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.address(node).ip(), self.nodes[node].place.standalone_tls)
     }
 
     /// Returns the address of a node's standalone port.
@@ -214,34 +279,73 @@ impl Cluster {
         Ok(client)
     }
 
-    /// Returns the options for a node's data directory and wall clock.
-    fn options(&self, number: usize, own: &Path) -> Result<Options> {
-        let disk = self.disk.as_ref().filter(|_| number == 0);
-        let mut wrapper = disk.map_or(Ok(Vec::new()), SmallDisk::wrapper)?;
-        if let Some(clock) = self.clocks.get(number) {
-            wrapper.extend(clock.wrapper());
-        }
-        let own = self.setup.dirs.get(number).map_or(own, PathBuf::as_path);
-        let dir = disk.map_or(own, SmallDisk::path);
-        Ok(Options::new()
-            .dir(dir)
+    /// Returns the path of the certificate and its key, without the extension.
+    fn certificate(&self) -> String {
+        self.dir.path().join("tls").display().to_string()
+    }
+
+    fn address_at(&self, place: NodeLocation) -> SocketAddr {
+        let host = self.network.as_ref().map(|network| network.host(place.host));
+        SocketAddr::new(host.map_or(Ipv4Addr::LOCALHOST.into(), Host::address), place.port)
+    }
+
+    /// Returns a node's options, except for its ports and the password.
+    fn options(&self, node: usize) -> Result<Options> {
+        let setup = &self.setup;
+        let disk = self.disk.as_ref().filter(|_| node == 0);
+        let mut wrapper = setup.wrappers.get(node).cloned().unwrap_or_default();
+        wrapper.extend(disk.map_or(Ok(Vec::new()), SmallDisk::wrapper)?);
+        wrapper.extend(self.clocks.get(node).map(WallClock::wrapper).unwrap_or_default());
+        let mut options = Options::new()
+            .dir(disk.map_or(&self.data_dir(node), SmallDisk::path))
             .wrapper(&wrapper)
-            .program(self.setup.program.clone()))
+            .program(setup.program.clone())
+            .directive("repl-diskless-sync-delay", "0");
+        if let Some(logs) = &setup.logs {
+            options = options.log_file(logs.join(format!("node{node}.log")));
+        }
+        if setup.tls {
+            let stem = self.certificate();
+            options = options
+                .directive("tls-cert-file", &format!("{stem}.crt"))
+                .directive("tls-key-file", &format!("{stem}.key"))
+                .directive("tls-ca-cert-file", &format!("{stem}.crt"))
+                .directive("tls-auth-clients", "optional")
+                .directive("tls-replication", "yes")
+                .directive("tls-cluster", "yes");
+        }
+        options = self.with_formation(node, options);
+        for (name, value) in &setup.directives {
+            options = options.directive(name, value);
+        }
+        if let Some(zone) = setup.zones.get(node) {
+            options = options.directive("availability-zone", zone);
+        }
+        Ok(options)
     }
 
     fn launch(&self, place: NodeLocation, options: &Options) -> Result<Server> {
-        let options = options
-            .clone()
-            .port(place.port)
-            .directive("cluster-port", &place.bus.to_string());
-        let options = match place.standalone {
-            0 => options,
-            port => options.directive("standalone-port", &port.to_string()),
-        };
-        let options = match place.sentinel {
-            0 => options,
-            port => options.directive("sentinel-port", &port.to_string()),
-        };
+        let mut options = options.clone().port(place.port);
+        for (name, port) in [
+            ("cluster-port", place.bus),
+            ("standalone-port", place.standalone),
+            ("sentinel-port", place.sentinel),
+            ("admin-port", place.admin),
+            ("tls-port", place.tls),
+            ("standalone-tls-port", place.standalone_tls),
+        ] {
+            if port != 0 {
+                options = options.directive(name, &port.to_string());
+            }
+        }
+        if self.setup.admin {
+            options = options.directive("admin-bind", &self.address_at(place).ip().to_string());
+        }
+        if let Some(password) = &self.setup.password {
+            options = options
+                .directive("requirepass", password)
+                .directive("masterauth", password);
+        }
         match &self.network {
             Some(network) => network.host(place.host).start(self.setup.role, &options),
             None => Server::start(self.setup.role, &options),
@@ -253,9 +357,15 @@ impl Cluster {
     /// # Errors
     /// Fails if redis-cli fails. The error includes its output.
     pub fn redis_cli(&self, words: &[&str]) -> Result<String> {
+        let login = self
+            .setup
+            .password
+            .iter()
+            .flat_map(|password| ["--no-auth-warning", "-a", password]);
+        let words: Vec<&str> = login.chain(words.iter().copied()).collect();
         match &self.network {
-            Some(network) => network.host(0).inside(|| redis_cli(words)),
-            None => redis_cli(words),
+            Some(network) => network.host(0).inside(|| redis_cli(&words)),
+            None => redis_cli(&words),
         }
     }
 
@@ -308,23 +418,27 @@ impl Cluster {
     /// Returns a function that opens connections from the given host. `wait` is the timeout. `host` is an index into a
     /// list that has the hosts of the nodes first, and then the two client hosts.
     pub fn connect_from(&self, host: usize, wait: Duration) -> Connect {
-        match &self.network {
-            Some(network) => {
-                let network = Arc::clone(network);
-                Arc::new(move |address| {
-                    network
-                        .host(host)
-                        .inside(|| Client::connect_within(address, wait))
-                })
+        let (network, password) = (self.network.clone(), self.setup.password.clone());
+        Arc::new(move |address| {
+            let connect = || Client::connect_within(address, wait);
+            let mut client = match &network {
+                Some(network) => network.host(host).inside(connect)?,
+                None => connect()?,
+            };
+            if let Some(password) = &password {
+                client.set_timeout(wait);
+                // A server that has lost its password refuses AUTH, and the tests of that must still reach it.
+                client.call(&["AUTH", password])?;
+                client.set_timeout(crate::client::REPLY_TIMEOUT);
             }
-            None => Arc::new(move |address| Client::connect_within(address, wait)),
-        }
+            Ok(client)
+        })
     }
 
     /// Returns the index of the first client host. The second client host has the next index. During a partition, the
     /// first host can reach the majority, and the second can reach the isolated node.
     pub fn clients(&self) -> usize {
-        self.count()
+        self.setup.node_count() + self.setup.free_hosts
     }
 
     /// Connects to a node. The client runs on the same host as the node.
@@ -338,7 +452,11 @@ impl Cluster {
         Ok(client)
     }
 
-    fn ask(&self, node: usize, command: &str) -> Result<String> {
+    /// Sends a command to a node, and returns the reply as text. Spaces separate the command's words.
+    ///
+    /// # Errors
+    /// Fails if the node does not reply, or replies with an error.
+    pub fn ask(&self, node: usize, command: &str) -> Result<String> {
         let words: Vec<&str> = command.split(' ').collect();
         let ask = || self.connect(node)?.text(&words);
         // Retry once, because the whole machine may have stalled for longer than the timeout.
@@ -543,7 +661,7 @@ impl Cluster {
                         return Ok(Some(format!("node {node} has {in_sync} replicas in sync")));
                     }
                 }
-            } else if info(&mut client, "replication", "master_link_status")? != "up" {
+            } else if info(&mut client, "replication", "master_link_status")? == "down" {
                 return Ok(Some(format!("node {node} does not follow")));
             }
         }

@@ -53,6 +53,7 @@ pub mod resync;
 pub mod sentinel;
 pub mod server;
 pub mod slots;
+pub mod tls;
 pub mod torture;
 pub mod transcript;
 pub mod vectors;

@@ -312,9 +312,17 @@ impl Host {
     /// Fails if the namespace cannot be entered.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         on_separate_thread(|| {
-            setns(&self.namespace, CloneFlags::CLONE_NEWNET).context("entering a network namespace")?;
+            self.enter()?;
             work()
         })?
+    }
+
+    /// Moves the calling thread to this host for good. The threads and processes that it starts later are there too.
+    ///
+    /// # Errors
+    /// Fails without root.
+    pub fn enter(&self) -> Result<()> {
+        setns(&self.namespace, CloneFlags::CLONE_NEWNET).context("entering a network namespace")
     }
 
     /// Starts a server on this host. Other hosts can reach the server at [`Server::address`] without a password.

@@ -9,7 +9,7 @@ mod log;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +42,7 @@ pub struct Options {
     bind: Option<IpAddr>,
     port: Option<u16>,
     program: Option<PathBuf>,
+    log_file: Option<PathBuf>,
 }
 
 impl Options {
@@ -111,6 +112,13 @@ impl Options {
     #[must_use]
     pub fn program(mut self, program: Option<PathBuf>) -> Options {
         self.program = program;
+        self
+    }
+
+    /// Appends all of the server's output to `file`. [`Server::log`] keeps only the last lines.
+    #[must_use]
+    pub fn log_file(mut self, file: PathBuf) -> Options {
+        self.log_file = Some(file);
         self
     }
 
@@ -269,10 +277,10 @@ impl Server {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+        let log = Arc::new(Log::new(options.log_file.as_deref())?);
         let mut child = command
             .spawn()
             .with_context(|| format!("starting {}", binary.path.display()))?;
-        let log = Arc::new(Log::default());
         log.follow(child.stdout.take());
         log.follow(child.stderr.take());
         let address = SocketAddr::from((bind, port));
@@ -351,7 +359,15 @@ impl Server {
     /// # Errors
     /// Fails if the process status cannot be read.
     pub fn is_running(&mut self) -> Result<bool> {
-        Ok(self.child.try_wait()?.is_none())
+        Ok(self.exit_status()?.is_none())
+    }
+
+    /// Returns how the process ended, or `None` while it runs.
+    ///
+    /// # Errors
+    /// Fails if the process status cannot be read.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        Ok(self.child.try_wait()?)
     }
 
     /// Returns the resident set size in bytes.

@@ -4,6 +4,21 @@ use std::path::PathBuf;
 
 use crate::server::Role;
 
+/// How the nodes get their roles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Formation {
+    /// Commands assign the slots and replicas. With three primaries or more, `redis-cli --cluster create` sends them.
+    Assigned,
+    /// The nodes form the cluster automatically, through `cluster-seeds`.
+    Seeds,
+    /// The nodes know each other, but have no slots and no replicas.
+    Met,
+    /// The nodes do not know each other.
+    Apart,
+    /// The nodes are not in cluster mode. All others replicate from the first.
+    Replication,
+}
+
 /// The configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {
@@ -13,8 +28,24 @@ pub struct Setup {
     pub primaries: usize,
     /// Number of replicas per primary.
     pub replicas: usize,
+    /// Number of further nodes, which join without a role.
+    pub spares: usize,
+    /// How the nodes get their roles.
+    pub formation: Formation,
     /// Directives of every node.
     pub directives: Vec<(String, String)>,
+    /// The `requirepass` and `masterauth` of every node. The cluster's own connections log in with it.
+    pub password: Option<String>,
+    /// If `true`, every node also has TLS ports, and the nodes use TLS between them. Clients need no certificate.
+    pub tls: bool,
+    /// If `true`, every node has an admin port.
+    pub admin: bool,
+    /// A folder in which each node's whole log is saved, as `nodeN.log`.
+    pub logs: Option<PathBuf>,
+    /// The command prefix that starts each node. A node beyond the end of this list has none.
+    pub wrappers: Vec<Vec<String>>,
+    /// Number of hosts for nodes that are added later. It matters only with `hosts`.
+    pub free_hosts: usize,
     /// If `true`, each node runs on its own host. Two more hosts are added for clients, so that both sides of a network
     /// partition can have a client.
     pub hosts: bool,
@@ -41,7 +72,15 @@ impl Setup {
             role,
             primaries: 3,
             replicas: 1,
+            spares: 0,
+            formation: Formation::Assigned,
             directives: Vec::new(),
+            password: None,
+            tls: false,
+            admin: false,
+            logs: None,
+            wrappers: Vec::new(),
+            free_hosts: 0,
             hosts: false,
             clocks: Vec::new(),
             small_disk: None,
@@ -61,6 +100,11 @@ impl Setup {
             standalone: true,
             ..Setup::new(Role::Subject)
         }
+    }
+
+    /// Returns the number of nodes at the start.
+    pub fn node_count(&self) -> usize {
+        self.primaries * (1 + self.replicas) + self.spares
     }
 
     /// Runs each node on its own host.

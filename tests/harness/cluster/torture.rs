@@ -5,7 +5,7 @@
 //! ```text
 //! plan.rs      derives the faults from the seed    workload.rs   runs the clients and chooses their calls
 //! nemesis.rs   injects and heals the faults        caller.rs     sends a call and records its outcome
-//! machines.rs  manages processes, disks and logs   report.rs     counts the results
+//! groups.rs    starts the nodes in their zones     report.rs     counts the results
 //! settings.rs  derives the settings from the seed  probes.rs     measures the outage of a single fault
 //! admin.rs     runs failovers, migrations and membership changes
 //!
@@ -15,8 +15,8 @@
 
 mod admin;
 mod caller;
+mod groups;
 mod interruptions;
-mod machines;
 mod nemesis;
 mod pipelines;
 mod plan;
@@ -25,15 +25,13 @@ mod report;
 mod settings;
 mod workload;
 
-use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
-use nix::sched::{CloneFlags, unshare};
+use anyhow::Result;
 
+use self::groups::NodeGroups;
 use self::interruptions::RoleWatchers;
 pub use self::interruptions::Verdict;
-use self::machines::Machines;
 use self::nemesis::Nemesis;
 pub use self::plan::ClusterFault;
 use self::plan::FaultPlan;
@@ -43,6 +41,7 @@ pub use self::settings::{
     ClusterShape, FaultSchedule, FixedSettings, PersistenceMode, RunLength, TortureSettings,
 };
 use self::workload::TortureClients;
+use super::machines::with_private_mounts;
 
 /// Runs the torture test with one random seed, and checks the recorded history for anomalies. The report also says if
 /// a node did not restart, or the cluster did not recover after its faults were healed.
@@ -50,23 +49,14 @@ use self::workload::TortureClients;
 /// # Errors
 /// Fails if no fault suits the settings, or the cluster cannot be set up.
 pub fn run(settings: &TortureSettings) -> Result<TortureReport> {
-    let isolated = || {
-        // Give this thread its own mount namespace, so that the disk mounts do not outlive the processes.
-        unshare(CloneFlags::CLONE_NEWNS).context("creating a mount namespace, which needs root")?;
-        crate::docker::run(Command::new("mount").args(["--make-rprivate", "/"]))?;
-        run_here(settings)
-    };
-    let joined = std::thread::scope(|scope| scope.spawn(isolated).join());
-    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    with_private_mounts(|| run_here(settings))
 }
 
 fn run_here(settings: &TortureSettings) -> Result<TortureReport> {
     let mut plan = FaultPlan::new(settings)?;
+    let _absent = std::fs::remove_dir_all(&settings.output);
     std::fs::create_dir_all(&settings.output)?;
-    for stale in ["anomalies.log", "history.log", "interruptions.log"] {
-        let _absent = std::fs::remove_file(settings.output.join(stale));
-    }
-    let mut machines = Machines::start(settings)?;
+    let mut machines = NodeGroups::start(settings)?;
     let started = Instant::now();
     let watchers = settings
         .is_standalone
@@ -91,6 +81,6 @@ fn run_here(settings: &TortureSettings) -> Result<TortureReport> {
         }
         Err(error) => report.failures.push(format!("{error:#}")),
     }
-    report.crashes = machines.crashes;
+    report.crashes = machines.crashes.len() + machines.panics(&settings.output)?.len();
     Ok(report)
 }

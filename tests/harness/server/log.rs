@@ -1,15 +1,18 @@
 //! Captures the last lines of a server's stdout and stderr, and lets tests wait for a line.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, BufReader, Read};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const LINES_KEPT: usize = 200;
 
 /// The last lines that a server wrote.
-#[derive(Default)]
 pub(super) struct Log {
+    /// A file that gets every line.
+    file: Option<File>,
     state: Mutex<LogState>,
     grown: Condvar,
 }
@@ -22,6 +25,15 @@ struct LogState {
 }
 
 impl Log {
+    pub(super) fn new(file: Option<&Path>) -> io::Result<Log> {
+        let open = |path| File::options().create(true).append(true).open(path);
+        Ok(Log {
+            file: file.map(open).transpose()?,
+            state: Mutex::default(),
+            grown: Condvar::new(),
+        })
+    }
+
     pub(super) fn follow(self: &Arc<Log>, source: Option<impl Read + Send + 'static>) {
         let Some(source) = source else { return };
         self.lock().open += 1;
@@ -29,6 +41,9 @@ impl Log {
         std::thread::spawn(move || {
             for line in BufReader::new(source).split(b'\n') {
                 let Ok(line) = line else { break };
+                if let Some(mut file) = log.file.as_ref() {
+                    let _best_effort = file.write_all(&[&line[..], b"\n"].concat());
+                }
                 let mut state = log.lock();
                 if state.lines.len() == LINES_KEPT {
                     state.lines.pop_front();

@@ -2,7 +2,6 @@
 //! data of the previous workload.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
@@ -21,7 +20,8 @@ use crate::client::Client;
 use crate::ports::{free_cluster_ports, free_port};
 use crate::replication::{follow, wait_for_link};
 use crate::reply::Reply;
-use crate::server::{Options, Server, tool};
+use crate::server::{Options, Server};
+use crate::tls::{ECDSA_P256, write_certificate};
 use crate::wait::wait_until;
 
 /// A primary, and its replica if the configuration has one.
@@ -270,15 +270,9 @@ impl Certificates {
         }
         let algorithm: &[&str] = match key {
             KeyType::Rsa2048 => &["rsa:2048"],
-            KeyType::EcdsaP256 => &["ec", "-pkeyopt", "ec_paramgen_curve:P-256"],
+            KeyType::EcdsaP256 => ECDSA_P256,
         };
-        let output = Command::new(tool("openssl", "apt-get install openssl")?)
-            .args(["req", "-x509", "-nodes", "-subj", "/CN=benchmark", "-newkey"])
-            .args(algorithm)
-            .args(["-out", &format!("{file}.crt"), "-keyout", &format!("{file}.key")])
-            .output()?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "openssl failed: {errors}");
+        write_certificate(&file, algorithm)?;
         Ok(file)
     }
 }

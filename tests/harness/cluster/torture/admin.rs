@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::machines::{Machines, POLL_INTERVAL};
+use super::groups::{NodeGroups, POLL_INTERVAL};
 use crate::ask::number;
 use crate::client::Client;
 use crate::cluster::tags;
@@ -20,7 +20,7 @@ const FORCE_AFTER: Duration = Duration::from_secs(10);
 /// Reply timeout of a command that changes the cluster state.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Machines {
+impl NodeGroups {
     pub fn planned_failover(&mut self, replica: usize) -> bool {
         self.is_active(replica) && self.command(replica, "CLUSTER FAILOVER").is_ok()
     }
@@ -126,8 +126,7 @@ impl Machines {
             }
             Ok(())
         })?;
-        self.cluster.nodes[node].id =
-            retry("the new node answers", || self.cluster.ask(node, "CLUSTER MYID"))?;
+        retry("the new node answers", || self.cluster.update_id(node))?;
         retry("the new node joins", || {
             let primary = self.primary(shard).context("no primary")?;
             let (address, id) = (self.cluster.addresses()[primary], self.cluster.id(primary));

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::interruptions::{Interruption, Period, Symptom};
+use super::interruptions::{Interruption, Symptom};
 use crate::client::Client;
 use crate::cluster::client::redirection;
+use crate::cluster::timeline::Period;
 use crate::cluster::{Connect, tags};
 use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::reply::Reply;

@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
+use crate::cluster::timeline::{Condition, Period, Timeline};
 
 /// The value of `cluster-node-timeout`, for which an entry node hides an outage.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -71,34 +72,6 @@ pub enum Verdict {
     Redirected,
 }
 
-/// A period of time. It has no end while it lasts.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Period(pub Instant, pub Option<Instant>);
-
-/// The state of a node or of the cluster during a period.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
-    Killed(usize),
-    /// The node is frozen or cut off, or its disk hangs.
-    Impaired(usize),
-    /// The node's role changes from primary to replica.
-    Deposed(usize),
-    /// The node is a primary.
-    Primary(usize),
-    /// A node restarts, and then serves as a primary without having followed another one.
-    PrimaryRestart,
-    /// A node's disk is full.
-    FullDisk,
-    /// The cluster has not recovered from a fault.
-    Fault,
-    /// The cluster has not recovered from a planned failover or a migration.
-    PlannedChange,
-}
-
-/// What happened to the cluster during a run.
-#[derive(Debug, Default)]
-pub(super) struct Timeline(pub Vec<(Condition, Period)>);
-
 /// Threads that note the roles of the nodes. They stop when this is dropped.
 pub(super) struct RoleWatchers {
     is_stopped: Arc<AtomicBool>,
@@ -125,26 +98,7 @@ impl Verdict {
     }
 }
 
-impl Period {
-    fn overlaps(self, other: Self) -> bool {
-        self.1.is_none_or(|end| other.0 <= end) && other.1.is_none_or(|end| self.0 <= end)
-    }
-
-    fn extended(self, margin: Duration) -> Self {
-        Self(self.0, self.1.map(|end| end + margin))
-    }
-}
-
 impl Timeline {
-    /// Ends the conditions of single nodes. If the cluster `has_recovered`, ends all conditions.
-    pub fn heal(&mut self, has_recovered: bool) {
-        for (condition, Period(_, end)) in &mut self.0 {
-            if has_recovered || !matches!(condition, Condition::Fault | Condition::PlannedChange) {
-                end.get_or_insert_with(Instant::now);
-            }
-        }
-    }
-
     fn had_full_disk(&self, Period(_, until): Period) -> bool {
         let mut earlier = self
             .0
@@ -153,7 +107,7 @@ impl Timeline {
         earlier.any(|(condition, _)| *condition == Condition::FullDisk)
     }
 
-    pub fn judge(&self, interruption: &Interruption) -> Verdict {
+    pub(super) fn judge(&self, interruption: &Interruption) -> Verdict {
         let Interruption { node, period, .. } = *interruption;
         let find = |condition, period: Period| {
             let matches = |entry: &&(Condition, Period)| entry.0 == condition && entry.1.overlaps(period);

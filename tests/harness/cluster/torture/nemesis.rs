@@ -12,16 +12,18 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::caller::GROUP_SLOTS;
-use super::interruptions::Condition;
-use super::machines::{Machines, RemainingFiles};
+use super::groups::NodeGroups;
 use super::plan::{ClusterFault, Episode, FaultPlan, FaultTarget};
 use super::probes::Probes;
 use super::report::Outage;
 use super::workload::TortureClients;
 use super::{FaultSchedule, PersistenceMode, RunLength, TortureReport, TortureSettings};
+use crate::cluster::machines::RemainingFiles;
+use crate::cluster::timeline::Condition;
+use crate::wait::WAIT_TIMEOUT;
 
 pub(super) struct Nemesis<'r> {
-    machines: &'r mut Machines,
+    machines: &'r mut NodeGroups,
     clients: &'r TortureClients,
     settings: &'r TortureSettings,
     started: Instant,
@@ -41,7 +43,7 @@ struct EpisodeRoles {
 
 impl<'r> Nemesis<'r> {
     pub fn new(
-        machines: &'r mut Machines,
+        machines: &'r mut NodeGroups,
         clients: &'r TortureClients,
         settings: &'r TortureSettings,
         started: Instant,
@@ -90,7 +92,7 @@ impl<'r> Nemesis<'r> {
             .faults
             .iter()
             .any(|((fault, _), _)| *fault == ClusterFault::ReturnOldCopy);
-        if needs_copy && (rng.random() || !self.machines.has_old_copies()) {
+        if needs_copy && (rng.random() || !self.machines.has_old_copy(0)) {
             self.note("copying the disks")?;
             self.machines.copy_disks()?;
             self.machines.recover()?;
@@ -215,7 +217,9 @@ impl<'r> Nemesis<'r> {
                 machines.kill(&[target])?;
                 machines.heal(target)?;
             }
-            ClusterFault::Shutdown => machines.shut_down(target)?,
+            ClusterFault::Shutdown => {
+                machines.shut_down(&[target], WAIT_TIMEOUT)?[0].context("the node did not shut down")?;
+            }
             ClusterFault::KillZone => return machines.kill(&zone),
             ClusterFault::IsolateZone => network.part(&zone, &other_zones),
             ClusterFault::LateReplica => return self.delay_replicas_and_kill(roles),
@@ -243,7 +247,11 @@ impl<'r> Nemesis<'r> {
             },
             ClusterFault::FullDisk => return machines.fill_disk(target),
             ClusterFault::SlowDisk => {
-                return machines.slow_disk(target, Duration::from_millis(1500).mul_f64(fraction));
+                return machines.slow_disk(
+                    target,
+                    "fsync,fdatasync",
+                    Duration::from_millis(1500).mul_f64(fraction),
+                );
             }
             ClusterFault::HungDisk => return machines.hang_disk(target),
             ClusterFault::TornFile => return machines.tear_file(target, fraction),
@@ -280,6 +288,9 @@ impl<'r> Nemesis<'r> {
     /// Kills a node and replaces its files. If the node `returns_at_once`, it is back before its failure is detected.
     fn replace_files(&mut self, node: usize, files: RemainingFiles, returns_at_once: bool) -> Result<()> {
         self.machines.replace_files(node, files)?;
+        if files == RemainingFiles::Nothing {
+            self.machines.new_node = Some(node);
+        }
         if returns_at_once {
             self.note("it returns at once")?;
             self.machines.heal(node)?;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::caller::GROUP_SLOTS;
-use super::machines::Machines;
+use super::groups::NodeGroups;
 use crate::client::Client;
 use crate::cluster::tags;
 use crate::wait::{WAIT_TIMEOUT, wait_until, wait_within};
@@ -59,7 +59,7 @@ struct ProbeCounter {
 }
 
 impl Probes {
-    pub fn start(machines: &Machines) -> Self {
+    pub fn start(machines: &NodeGroups) -> Self {
         let cluster = &machines.cluster;
         let mut probes = Self {
             counters: Vec::new(),

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::ClusterFault;
-use super::interruptions::{Interruption, Period, Timeline, Verdict};
+use super::interruptions::{Interruption, Verdict};
 use super::plan::PlannedFault;
 use super::probes::FaultEffect;
 use super::workload::ClientRecords;
+use crate::cluster::timeline::{Period, Timeline};
 use crate::failover::median_and_worst;
 use crate::history::{self, Anomaly, AnomalyKind, CallOutcome, ClientOperation, RecordedCall};
 
