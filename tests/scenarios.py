@@ -1,8 +1,11 @@
 """What tests/compose and tests/kubernetes share: running steps, and the checks after each."""
 
+import functools
 import subprocess
 import sys
 import time
+
+from suites import common
 
 TIMEOUT_S = 600
 # Enough data to outweigh the memory that a node needs without keys.
@@ -10,6 +13,7 @@ SEED_KEYS = 30000
 SEED = "".join(f"SET seed:{number} {'x' * 8000}\r\n" for number in range(SEED_KEYS))
 MAX_MEMORY_SPREAD = 0.1
 operator_commands = []
+wait_until = functools.partial(common.wait_until, timeout_s=TIMEOUT_S, interval_s=2)
 
 
 def attempt(*command, stdin=None):
@@ -26,19 +30,6 @@ def operate(*command):
     """Runs a command that an operator would type, as opposed to a fault or a check."""
     operator_commands.append(" ".join(command))
     return run(*command)
-
-
-def wait_until(what, condition):
-    """Returns the first true result. Retries failed assertions too, because nodes come and go."""
-    deadline, error = time.monotonic() + TIMEOUT_S, None
-    while time.monotonic() < deadline:
-        try:
-            if result := condition():
-                return result
-        except AssertionError as failure:
-            error = failure
-        time.sleep(2)
-    raise AssertionError(f"timed out until {what}: {error}")
 
 
 def check_shape(status, shard_count):

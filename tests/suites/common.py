@@ -17,6 +17,8 @@ import xml.etree.ElementTree
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Set in the child that runs inside the namespace.
 INSIDE = "HOLDFAST_SUITE_NAMESPACE"
+# Upper bound for a wait or a reply, in seconds.
+TIMEOUT_S = 120
 # An option for `arguments`. Pass its value to `Servers.start_entry`.
 FORWARDED = (
     "--forwarded",
@@ -274,13 +276,17 @@ class Cluster:
         wait_until("the cluster is healthy", is_healthy)
 
 
-def wait_until(what, condition, seconds=120):
-    """Polls until the condition holds."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"timed out waiting until {what}")
-        time.sleep(0.05)
+def wait_until(what, condition, timeout_s=TIMEOUT_S, interval_s=0.05):
+    """Polls until the condition holds, and returns its result. Retries failed assertions too, and reports the last one."""
+    deadline, reason = time.monotonic() + timeout_s, ""
+    while time.monotonic() < deadline:
+        try:
+            if result := condition():
+                return result
+        except AssertionError as failure:
+            reason = f": {failure}"
+        time.sleep(interval_s)
+    raise AssertionError(f"timed out waiting until {what}{reason}")
 
 
 def is_redis(binary):
