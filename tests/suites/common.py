@@ -1,4 +1,4 @@
-"""Shared suite helpers: folders, downloads, servers in a private network namespace. Uses only the standard library."""
+"""Shared suite helpers: folders, downloads, servers and clusters in a network namespace. Uses only the standard library."""
 
 import argparse
 import contextlib
@@ -188,9 +188,17 @@ class Servers:
     def start_entry(self, binary, port, shards, *options):
         """Starts a server for clients on `port`. With a number of `shards`, that is the standalone port of a replica."""
         if shards:
-            Cluster(self, binary, shards, [Cluster.FIRST_PORT + 100 + shard for shard in range(shards)] + [port], *options)
+            self.start_cluster(binary, shards, [Cluster.FIRST_PORT + 100 + shard for shard in range(shards)] + [port], *options)
         else:
             self.start(binary, port, *options)
+
+    def start_cluster(self, binary, shards, standalone_ports, *options):
+        """Returns a healthy cluster with one node for each standalone port."""
+        cluster = Cluster(self, binary, *options, "--repl-diskless-sync-delay", "0")
+        for number, port in enumerate(standalone_ports):
+            cluster.add("--standalone-port", str(port), port=Cluster.FIRST_PORT + number)
+        cluster.form(shards)
+        return cluster
 
     def check_running(self):
         """Fails if a server has ended."""
@@ -204,76 +212,151 @@ class Servers:
         return "\n".join(text.splitlines()[-lines:])
 
 
+class Node:
+    """A server that answers commands. It keeps its address, options and files when it is started again."""
+
+    def __init__(self, servers, binary, *options, port, host=None, password=None):
+        self.servers, self.binary, self.options = servers, binary, options
+        self.port, self.own_host, self.password = port, host, password
+        self.host = host or "127.0.0.1"
+        self.address = f"{self.host}:{port}"
+        self.start()
+
+    def start(self):
+        self.process = self.servers.start(self.binary, self.port, *self.options, host=self.own_host)
+        wait_until(f"{self.address} has loaded its data", lambda: self.ask("PING") == "PONG")
+
+    def kill(self):
+        del self.servers.children[self.process]
+        self.process.kill()
+        self.process.wait()
+
+    def is_running(self):
+        """Returns `False` after `kill`. A node that has crashed counts as running, so that the next command fails."""
+        return self.process in self.servers.children
+
+    def ask(self, *words, port=None):
+        """Sends a command, by default to the node's own port. Returns the text of the reply or of the error."""
+        with socket.create_connection((self.host, port or self.port), TIMEOUT_S) as client, client.makefile("rb") as replies:
+            for command in [("AUTH", self.password), words] if self.password else [words]:
+                parts = [str(word).encode() for word in command]
+                client.sendall(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts))
+                reply = read_reply(replies)
+            return reply
+
+    def expect_ok(self, *words):
+        """Sends a command that must succeed."""
+        reply = self.ask(*words)
+        assert reply == "OK", f"{self.address} replied to {words} with {reply!r}"
+        return True
+
+    def retry_until_ok(self, *words):
+        wait_until("a command succeeds", lambda: self.expect_ok(*words))
+
+    def field(self, name):
+        """Returns a field of CLUSTER INFO or INFO replication, or None."""
+        reply = self.ask("CLUSTER", "INFO") if name.startswith("cluster_") else self.ask("INFO", "replication")
+        return dict(line.split(":", 1) for line in reply.splitlines() if ":" in line).get(name)
+
+    def is_primary(self):
+        return self.field("role") == "master"
+
+    def id(self):
+        return self.ask("CLUSTER", "MYID")
+
+    def rows(self):
+        """Returns the words of each line of CLUSTER NODES."""
+        return [line.split() for line in self.ask("CLUSTER", "NODES").splitlines()]
+
+    def own_row(self):
+        return next(row for row in self.rows() if "myself" in row[2])
+
+    def owns(self, slot):
+        """Returns whether the node knows that it owns the slot."""
+        ranges = (word.split("-") for word in self.own_row()[8:] if not word.startswith("["))
+        return any(int(ends[0]) <= slot <= int(ends[-1]) for ends in ranges)
+
+
 class Cluster:
-    """A Holdfast cluster with one node for each standalone port. Node `n` belongs to shard `n % shards`, and the first
-    nodes start as the primaries."""
+    """A cluster of Holdfast or Redis nodes. Start them with `add`, and then call `form` or `form_with_redis_cli`."""
 
     FIRST_PORT = 7000
     SLOTS = 16384
 
-    def __init__(self, servers, binary, shards, standalone_ports, *options):
-        self.servers, self.binary, self.standalone_ports, self.options = servers, binary, standalone_ports, options
-        self.shards, self.nodes = shards, range(len(standalone_ports))
-        self.children = {}
-        for node in self.nodes:
-            self.start(node)
-        for shard in range(shards):
-            self.ask(shard, f"CLUSTER ADDSLOTSRANGE {self.first_slot(shard)} {self.first_slot(shard + 1) - 1}")
+    def __init__(self, servers, binary, *options, node_type=Node):
+        self.servers, self.binary, self.options, self.node_type = servers, binary, options, node_type
+        self.shards, self.nodes = 1, []
+
+    def add(self, *options, **keywords):
+        """Starts a node that has not met the others yet, and returns it. The keywords are those of `Node`."""
+        self.nodes.append(self.node_type(self.servers, self.binary, "--cluster-enabled", "yes", *self.options, *options, **keywords))
+        return self.nodes[-1]
+
+    def form(self, shards):
+        """Assigns node `n` to shard `n % shards`. The first nodes become the primaries."""
+        self.shards = shards
+        for shard, node in enumerate(self.nodes[:shards]):
+            node.expect_ok("CLUSTER", "ADDSLOTSRANGE", self.first_slot(shard), self.first_slot(shard + 1) - 1)
         for node in self.nodes[1:]:
-            self.ask(node, f"CLUSTER MEET 127.0.0.1 {self.FIRST_PORT}")
-        for node in self.nodes[shards:]:
-            primary = self.ask(node % shards, "CLUSTER MYID")
-            wait_until("the node is a replica", lambda: self.ask(node, f"CLUSTER REPLICATE {primary}") == "+OK")
+            self.meet(node)
+        for number, node in enumerate(self.nodes[shards:]):
+            node.retry_until_ok("CLUSTER", "REPLICATE", self.nodes[number % shards].id())
         self.wait_until_healthy()
 
+    def form_with_redis_cli(self, replicas):
+        """Lets `redis-cli --cluster create` assign the nodes, with that many replicas in each shard."""
+        self.shards = len(self.nodes) // (1 + replicas)
+        redis_cli_cluster("create", *(node.address for node in self.nodes), "--cluster-replicas", replicas, "--cluster-yes")
+        self.wait_until_healthy()
+
+    def meet(self, node):
+        node.retry_until_ok("CLUSTER", "MEET", self.nodes[0].host, self.nodes[0].port)
+
     def first_slot(self, shard):
-        """Returns the first slot that a shard has at the start."""
+        """Returns the first slot that `form` gives to a shard."""
         return shard * self.SLOTS // self.shards
 
-    def start(self, node):
-        options = ["--cluster-enabled", "yes", "--standalone-port", str(self.standalone_ports[node]), *self.options]
-        options += ["--repl-diskless-sync-delay", "0"]
-        self.children[node] = self.servers.start(self.binary, self.FIRST_PORT + node, *options)
-        wait_until("the node has loaded its data", lambda: self.ask(node, "PING") == "+PONG")
-
-    def kill(self, node):
-        child = self.children.pop(node)
-        del self.servers.children[child]
-        child.kill()
-        child.wait()
-
-    def ask(self, node, line):
-        """Sends a command to a node's cluster port. Returns a bulk string's text, or else the reply's first line."""
-        with socket.create_connection(("127.0.0.1", self.FIRST_PORT + node)) as client, client.makefile("rb") as replies:
-            client.sendall(f"{line}\r\n".encode())
-            first = replies.readline().decode().strip()
-            return replies.read(int(first[1:])).decode() if first.startswith("$") else first
-
     def primary(self, shard=0):
-        """Returns the running node that is the shard's primary, or None."""
-        nodes = (node for node in self.children if node % self.shards == shard)
-        return next((node for node in nodes if "role:master" in self.ask(node, "INFO replication")), None)
+        """Returns the running primary of a shard that `form` has assigned, or None."""
+        return next((node for node in self.nodes[shard :: self.shards] if node.is_running() and node.is_primary()), None)
 
-    def owns(self, node, slot):
-        """Returns whether a node knows that it owns the slot."""
-        own = next(line for line in self.ask(node, "CLUSTER NODES").splitlines() if "myself" in line)
-        ranges = (field.split("-") for field in own.split()[8:] if not field.startswith("["))
-        return any(int(ends[0]) <= slot <= int(ends[-1]) for ends in ranges)
+    def owner(self, slot):
+        """Returns the running node that owns the slot, or None."""
+        return next((node for node in self.nodes if node.is_running() and node.owns(slot)), None)
 
     def wait_until_healthy(self):
-        """Waits until all replicas are in sync, and the cluster has all its voters."""
-        voters = min((len(self.nodes) - 1) // 2 * 2 + 1, 5)
+        """Waits until all nodes see each other, all replicas are in sync, and the cluster has all its voters."""
 
         def is_healthy():
-            infos = [self.ask(node, "CLUSTER INFO").split() for node in self.nodes]
-            primaries = [self.primary(shard) for shard in range(self.shards)]
-            return all("cluster_state:ok" in info and f"cluster_raft_voters:{voters}" in info for info in infos) and all(
-                primary is not None
-                and f"cluster_in_sync_replicas:{len(self.nodes[shard :: self.shards]) - 1}" in infos[primary]
-                for shard, primary in enumerate(primaries)
-            )
+            for node in self.nodes:
+                rows = node.rows()
+                assert node.field("cluster_state") == "ok" and len(rows) == len(self.nodes), (node.address, rows)
+                assert not any("fail" in row[2] or "handshake" in row[2] for row in rows), (node.address, rows)
+                assert node.is_primary() or node.field("master_link_status") == "up", f"the link of {node.address} is down"
+            if not is_redis(self.binary):
+                voters = {int(node.field("cluster_raft_voters")) for node in self.nodes}
+                assert voters == {min((len(self.nodes) - 1) // 2 * 2 + 1, 5)}, f"the nodes count {voters} voters"
+                in_sync = sorted(int(node.field("cluster_in_sync_replicas")) for node in self.nodes if node.is_primary())
+                wanted = sorted(len(self.nodes[shard :: self.shards]) - 1 for shard in range(self.shards))
+                assert in_sync == wanted, f"the primaries have {in_sync} replicas in sync"
+            return True
 
         wait_until("the cluster is healthy", is_healthy)
+
+
+def read_reply(replies):
+    """Reads a reply as text, with one line for each element of an array. Returns "" if the connection is closed."""
+    line = replies.readline().decode().strip()
+    if line.startswith("*"):
+        return "\n".join(read_reply(replies) for _ in range(int(line[1:])))
+    if line.startswith("$"):
+        return "" if line == "$-1" else replies.read(int(line[1:]) + 2)[:-2].decode()
+    return line[1:]
+
+
+def redis_cli_cluster(*words):
+    """Runs a subcommand of `redis-cli --cluster` that must succeed, and returns its output."""
+    return run("redis-cli", "--cluster", *words, stdin=subprocess.DEVNULL, timeout=5 * TIMEOUT_S)
 
 
 def wait_until(what, condition, timeout_s=TIMEOUT_S, interval_s=0.05):

@@ -17,21 +17,14 @@ SCRIPT = "<img/src=x/onerror=alert(1)><script>alert(2)</script>"
 PORTS = itertools.count(7001)
 
 
-class Server:
+class Server(common.Node):
     """A server with an admin port. Calling it runs a command."""
 
-    def __init__(self, servers, *options):
-        self.port = next(PORTS)
-        self.address = f"127.0.0.1:{self.port}"
-        self.url = f"http://127.0.0.1:{self.port + 2000}/"
-        self.servers = servers
-        self.options = ["--admin-port", str(self.port + 2000), "--repl-diskless-sync-delay", "0", *options]
-        self.client = redis.Redis("127.0.0.1", self.port, protocol=2, socket_timeout=TIMEOUT_MS / 1000)
-        self.start()
-
-    def start(self):
-        self.process = self.servers.start(os.environ["CONSOLE_SERVER"], self.port, *self.options)
-        self("PING")
+    def __init__(self, servers, binary, *options):
+        port = next(PORTS)
+        super().__init__(servers, binary, "--admin-port", str(port + 2000), "--repl-diskless-sync-delay", "0", *options, port=port)
+        self.url = f"http://127.0.0.1:{port + 2000}/"
+        self.client = redis.Redis("127.0.0.1", port, protocol=2, socket_timeout=TIMEOUT_MS / 1000)
 
     def __call__(self, *command):
         return self.client.execute_command(*command)
@@ -104,39 +97,19 @@ def context():
 
 
 @pytest.fixture
-def start(request):
+def servers(request):
     with common.Servers(pathlib.Path(os.environ["CONSOLE_WORK"]) / request.node.name) as servers:
-        yield lambda *options: Server(servers, *options)
+        yield servers
 
 
 @pytest.fixture
-def start_cluster(start):
-    def start_all(primaries, replicas, *options, standalone=False):
-        """Returns the nodes of a new cluster, primaries first, in the order of their slots."""
-        count = primaries * (1 + replicas)
-        nodes = [
-            start("--cluster-enabled", "yes", "--cluster-failover-time", "8000", *options,
-                  *(["--standalone-port", str(6401 + number)] if standalone else []))
-            for number in range(count)
-        ]
-        for number, node in enumerate(nodes):
-            node.id = node("CLUSTER", "MYID").decode()
-            if number < primaries:
-                node("CLUSTER", "ADDSLOTSRANGE", number * 16384 // primaries, (number + 1) * 16384 // primaries - 1)
-        for node in nodes[1:]:
-            node("CLUSTER", "MEET", "127.0.0.1", nodes[0].port)
-        voters = min((count - 1) // 2 * 2 + 1, 5)
-        wanted = ["cluster_state:ok", f"cluster_known_nodes:{count}", f"cluster_raft_voters:{voters}"]
-        is_formed = lambda node: all(line.encode() in node("CLUSTER", "INFO") for line in wanted)
-        common.wait_until("the cluster is formed", lambda: all(map(is_formed, nodes)))
-        # A later entry shows that the change of voters is complete, so that any one node may fail.
-        nodes[0]("ACL", "SETUSER", "barrier")
-        nodes[0]("ACL", "DELUSER", "barrier")
-        for number, node in enumerate(nodes[primaries:]):
-            node("CLUSTER", "REPLICATE", nodes[number % primaries].id)
-        return nodes
+def start(servers):
+    return lambda *options: Server(servers, os.environ["CONSOLE_SERVER"], *options)
 
-    return start_all
+
+@pytest.fixture
+def cluster(servers):
+    return common.Cluster(servers, os.environ["CONSOLE_SERVER"], "--cluster-failover-time", "8000", node_type=Server)
 
 
 @pytest.fixture
@@ -145,8 +118,8 @@ def server(start):
 
 
 @pytest.fixture
-def console(context, start):
-    """Depends on `start`, so that the page closes before the servers stop."""
+def console(context, servers):
+    """Depends on `servers`, so that the page closes before the servers stop."""
     page = context.new_page()
     errors = []
     page.on("pageerror", lambda error: errors.append(error.message))

@@ -64,8 +64,7 @@ def test_reconnects_after_a_restart(console, server):
     console.expected_errors = "net::ERR_"
     console.open(server, "tasks")
     console.shows("Unsaved changes")
-    server.process.kill()
-    server.process.wait()
+    server.kill()
     console.shows("Reconnecting")
     server.start()
     server("CONFIG", "SET", "appendonly", "yes")

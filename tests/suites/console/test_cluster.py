@@ -9,9 +9,10 @@ from conftest import SCRIPT
 from playwright.sync_api import expect
 
 
-def test_all_nodes_and_keys_without_a_standalone_port(console, start_cluster):
+def test_all_nodes_and_keys_without_a_standalone_port(console, cluster):
     page = console.page
-    first, second, replica, _ = start_cluster(2, 1)
+    first, second, replica, _ = (cluster.add() for _ in range(4))
+    cluster.form(shards=2)
     # The key "bar" belongs to the first shard, and "foo" to the second.
     first("SET", "bar", "near")
     second("RPUSH", b"{foo}\xff", *range(1000))
@@ -46,11 +47,12 @@ def test_all_nodes_and_keys_without_a_standalone_port(console, start_cluster):
     expect(console.button("New key")).to_have_count(0)
 
 
-def test_changing_the_cluster(console, start, start_cluster):
+def test_changing_the_cluster(console, cluster):
     page = console.page
     console.expected_errors = "status of (400|404|50[23])"
-    first, second = start_cluster(1, 1)
-    third = start("--cluster-enabled", "yes", "--cluster-failover-time", "8000")
+    first, second = cluster.add(), cluster.add()
+    cluster.form(shards=1)
+    third = cluster.add()
     report = lambda: json.loads(first("CLUSTER", "STATUS"))
     first("SET", "key", "kept")
     console.open(first, "topology")
@@ -105,9 +107,14 @@ def test_changing_the_cluster(console, start, start_cluster):
     expect(page.locator("main button")).to_have_count(0)
 
 
-def test_a_transaction_in_doubt(console, start_cluster):
+def test_a_transaction_in_doubt(console, cluster):
     options = ["--enable-debug-command", "yes", "--cluster-require-full-coverage", "no", "--cluster-transaction-timeout", "3000"]
-    lost, second, third = start_cluster(3, 0, *options, "--cluster-failover-time", "3000", standalone=True)
+    options += ["--cluster-failover-time", "3000"]
+    lost, second, third = (cluster.add(*options, "--standalone-port", str(port)) for port in range(6401, 6404))
+    cluster.form(shards=3)
+    # A later entry shows that the change of voters is complete, so that any one node may fail.
+    lost("ACL", "SETUSER", "barrier")
+    lost("ACL", "DELUSER", "barrier")
     console.expected_errors = "status of 50[23]"
     # The tags b, c and a belong to the three shards.
     held = "{a}" + SCRIPT

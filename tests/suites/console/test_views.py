@@ -3,7 +3,6 @@
 import re
 import socket
 
-import common
 from conftest import SCRIPT
 from playwright.sync_api import expect
 
@@ -235,10 +234,9 @@ def test_replication(console, start):
     expect(console.page.locator(".key-detail button")).to_have_text(["Reload"])
 
 
-def test_cluster(console, start):
-    nodes = [start("--cluster-enabled", "yes", "--cluster-failover-time", "8000") for _ in range(3)]
-    source, target, last = nodes
-    common.run("redis-cli", "--cluster", "create", *[node.address for node in nodes], "--cluster-yes", timeout=120)
+def test_cluster(console, cluster):
+    source, target, last = (cluster.add() for _ in range(3))
+    cluster.form_with_redis_cli(replicas=0)
     console.open(source, "topology")
     console.shows("Healthy")
     source("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 99, "NODE", target("CLUSTER", "MYID"))
@@ -259,15 +257,11 @@ def test_cluster(console, start):
     assert last("GET", "foo") == b"far"
 
 
-def test_the_whole_cluster_from_a_replica(console, start):
-    ports = range(6401, 6404)
-    nodes = [start("--cluster-enabled", "yes", "--cluster-failover-time", "8000", "--standalone-port", str(port))
-             for port in ports]
-    first, second, replica = nodes
-    first("CLUSTER", "ADDSLOTSRANGE", 0, 8000)
-    second("CLUSTER", "ADDSLOTSRANGE", 8001, 16383)
-    for node in second, replica:
-        node("CLUSTER", "MEET", "127.0.0.1", first.port)
+def test_the_whole_cluster_from_a_replica(console, cluster):
+    first, second = (cluster.add("--standalone-port", port) for port in ("6401", "6402"))
+    cluster.form(shards=2)
+    replica = cluster.add("--standalone-port", "6403")
+    cluster.meet(replica)
     console.open(replica, "topology")
     console.shows("Healthy")
     console.shows(second.address)
