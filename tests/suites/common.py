@@ -206,6 +206,16 @@ class Servers:
             if child.poll() is not None:
                 raise SystemExit(f"the server {name} ended with {child.returncode}:\n{self.log_tail(name, 40)}")
 
+    @contextlib.contextmanager
+    def logs_on_failure(self):
+        """Prints the last lines of all logs if the block fails."""
+        try:
+            yield
+        except (Exception, SystemExit):
+            for log in sorted(self.folder.glob("*.log")):
+                print(f"--- {log.stem}\n{self.log_tail(log.stem, 30)}")
+            raise
+
     def log_tail(self, name, lines=20):
         """The last lines of the log of the server with this port, or on this host."""
         text = (self.folder / f"{name}.log").read_text(errors="replace")
