@@ -8,6 +8,7 @@ mod instructions;
 mod large_commands;
 mod replication_acks;
 mod report;
+mod reshard;
 mod search;
 mod transactions;
 mod vector_sets;
@@ -32,6 +33,7 @@ enum Benchmark {
     LargeCommands(large_commands::Arguments),
     ReplicationAcks(replication_acks::Arguments),
     Report(report::Arguments),
+    Reshard(reshard::Arguments),
     Search(SearchBenchmark),
     Transactions(transactions::Arguments),
     VectorSets(vector_sets::Arguments),
@@ -80,6 +82,7 @@ fn main() -> Result<()> {
         Benchmark::LargeCommands(arguments) => large_commands::main(arguments),
         Benchmark::ReplicationAcks(arguments) => replication_acks::main(arguments),
         Benchmark::Report(arguments) => report::main(&arguments),
+        Benchmark::Reshard(arguments) => reshard::main(&arguments),
         Benchmark::Search(benchmark) => search::main(&benchmark),
         Benchmark::Transactions(arguments) => transactions::main(&arguments),
         Benchmark::VectorSets(arguments) => vector_sets::main(arguments),

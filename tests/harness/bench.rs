@@ -30,6 +30,7 @@ pub mod persistence;
 pub mod probe;
 pub mod replication;
 pub mod report;
+pub mod reshard;
 pub mod rows;
 pub mod samples;
 pub mod search;

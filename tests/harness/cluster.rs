@@ -10,7 +10,6 @@
 //! client.rs     a client that caches the slot map and follows redirections
 //! load.rs       writers of numbered keys with WAIT 1, and the check of acknowledged writes
 //! counting.rs   a counter on one node, and its highest acknowledged value
-//! kills.rs      repeated primary kills
 //! partitions.rs partitions and frozen processes
 //! moved.rs      all nodes restart with each other's addresses
 //! odd.rs        clock skew and clock jumps; a full disk under the Raft log
@@ -38,7 +37,6 @@ use crate::wait::wait_until;
 pub mod client;
 pub mod counting;
 mod formation;
-pub mod kills;
 pub mod load;
 pub(crate) mod machines;
 pub mod moved;

@@ -2,8 +2,6 @@
 //! redirects, writers that verify each key, and a relay that can disconnect a node.
 
 pub mod relay;
-pub mod reshard;
-pub mod torture;
 pub mod writers;
 
 use std::collections::BTreeMap;

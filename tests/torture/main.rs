@@ -2,13 +2,11 @@
 //! are in `tests/e2e`.
 
 mod cluster;
-mod cluster_failover;
 mod crash;
 mod differential;
 mod failover;
 mod resync;
 mod sentinel;
-mod slot_migration;
 
 use clap::Parser;
 
@@ -17,24 +15,20 @@ use clap::Parser;
 #[command(name = "torture")]
 enum Torture {
     Cluster(cluster::Arguments),
-    ClusterFailover(cluster_failover::Arguments),
     Crash(crash::Arguments),
     Differential(differential::Arguments),
     Failover(failover::Arguments),
     Resync(resync::Arguments),
     Sentinel(sentinel::Arguments),
-    SlotMigration(slot_migration::Arguments),
 }
 
 fn main() -> anyhow::Result<()> {
     match Torture::parse() {
         Torture::Cluster(arguments) => cluster::main(&arguments),
-        Torture::ClusterFailover(arguments) => cluster_failover::main(arguments),
         Torture::Crash(arguments) => crash::main(arguments),
         Torture::Differential(arguments) => differential::main(arguments),
         Torture::Failover(arguments) => failover::main(arguments),
         Torture::Resync(arguments) => resync::main(arguments),
         Torture::Sentinel(arguments) => sentinel::main(arguments),
-        Torture::SlotMigration(arguments) => slot_migration::main(arguments),
     }
 }

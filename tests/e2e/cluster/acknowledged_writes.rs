@@ -3,7 +3,7 @@
 //! - With `replication-acks in-sync`, an acknowledged write survives the loss of any one cluster node.
 //! - WAIT counts only the copies of a write that would survive a failover.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
@@ -58,7 +58,7 @@ fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
         let counting = Counting::start(&cluster, primary, &key, ack_mode);
         counting.wait_for(200)?;
         cluster.network()?.isolate(primary);
-        wait_until_writable(&cluster, &PROBES, Instant::now())?;
+        wait_until_writable(&cluster, &PROBES)?;
         cluster.network()?.heal_all();
         cluster.wait_until_healthy()?;
         let (acked, there) = counting.finish(&cluster)?;
@@ -133,7 +133,7 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
         .filter(|node| !minority.contains(node))
         .collect();
     cluster.network()?.part(&minority, &majority);
-    wait_until_writable(&cluster, &PROBES, Instant::now())?;
+    wait_until_writable(&cluster, &PROBES)?;
     cluster.network()?.heal_all();
     cluster.wait_until_healthy()?;
     for counting in [waits, plain] {

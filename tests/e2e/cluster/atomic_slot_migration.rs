@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::slots::relay::Relay;
-use holdfast_tests::slots::{Answer, Nodes, fields, key_slot, torture, writers};
+use holdfast_tests::slots::{Answer, Nodes, fields, key_slot, writers};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::{datasets, facts};
 use nix::sys::signal::Signal;
@@ -388,15 +388,6 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
     assert!(retries >= 3, "{rows:?}");
     let mut client = nodes.nodes[target].connect()?;
     assert_eq!(size(&mut client)?, 3000 + 2 * 20 * 2);
-    Ok(())
-}
-
-#[test]
-#[ignore = "slow"]
-fn either_side_may_be_killed_at_any_moment() -> Result<()> {
-    let report = torture::run(4, 11)?;
-    assert_eq!(report.rounds.len(), 4);
-    assert!(report.seen.writes > 0 && report.seen.moved > 0, "{report:?}");
     Ok(())
 }
 

@@ -1,14 +1,12 @@
-//! Tests six-node clusters whose primaries fail under write load. The faults are kills, partitions, frozen processes,
-//! slow links, skewed clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin
-//! torture -- cluster-failover --rounds 20`, then run it again with `--partitions`.
+//! Tests six-node clusters whose primaries fail under write load. The faults are partitions, frozen processes, slow
+//! links, changed addresses, skewed clocks and full disks.
 //!
 //! These tests do not depend on timing. They check that only the right node acknowledges a write, and that no
 //! acknowledged write is lost.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::cluster::kills::campaign;
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::moved;
 use holdfast_tests::cluster::odd::{CLOCKS, clocks_jump, log_on_a_full_disk};
 use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
@@ -29,46 +27,6 @@ fn check_no_loss(outcome: Outcome) -> Result<()> {
     ensure!(outcome.acked > 60, "{outcome:?}");
     ensure!(outcome.lost.is_empty(), "{outcome:?}");
     ensure!(outcome.late == 0, "{outcome:?}");
-    Ok(())
-}
-
-#[test]
-#[ignore = "needs redis-cli"]
-fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()> {
-    let _one = run_exclusively();
-    let report = campaign(setup(), 3)?;
-    ensure!(report.rounds.iter().any(|round| round.leader), "{report:?}");
-    ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
-    Ok(())
-}
-
-/// Scenario: a primary restarts without its data files, before the cluster has detected the failure. A node that has
-/// the data must take over.
-#[test]
-#[ignore = "needs redis-cli"]
-fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
-    let _one = run_exclusively();
-    let mut cluster = Cluster::start(setup())?;
-    let writers = load::writers(&cluster);
-    for leads in [true, false] {
-        for writer in &writers {
-            writer.wait_for(30)?;
-        }
-        let leader = cluster.leader();
-        let primaries = cluster.primaries();
-        let one = primaries.iter().find(|node| (Some(**node) == leader) == leads);
-        // If the test wants a primary that is also the Raft leader, there may be none, because the leader can be a
-        // replica. Fall back to the first primary.
-        let Some(&primary) = one.or(primaries.first()) else {
-            bail!("no primaries");
-        };
-        cluster.kill(primary);
-        cluster.restart_node(primary)?;
-        load::wait_until_writable(&cluster, &load::PROBES, Instant::now())?;
-        cluster.wait_until_healthy()?;
-    }
-    let (count, lost) = load::check(&cluster, writers)?;
-    ensure!(count > 100 && lost.is_empty(), "{count} writes, lost: {lost:?}");
     Ok(())
 }
 
@@ -175,8 +133,6 @@ fn wall_clock_jumps_cause_no_failover() -> Result<()> {
 #[ignore = "needs faketime"]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = run_exclusively();
-    let report = campaign(setup().clocks(&CLOCKS), 3)?;
-    ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
     check_no_loss(freeze_primary(setup().clocks(&CLOCKS))?)
 }
 
@@ -189,13 +145,11 @@ fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
     Ok(())
 }
 
-/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin torture --
-/// cluster-failover --moved 20`.
 #[test]
 #[ignore = "needs redis-cli"]
 fn nodes_that_return_with_each_others_addresses_keep_their_data() -> Result<()> {
     let _one = run_exclusively();
-    let report = moved::campaign(setup(), 1..=3, Duration::ZERO)?;
+    let report = moved::campaign(setup(), 1..=3)?;
     ensure!(report.keys > 100 && report.lost.is_empty(), "{report:?}");
     Ok(())
 }

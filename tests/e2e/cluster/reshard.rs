@@ -3,12 +3,13 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use holdfast_tests::bench::reshard;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{redis_cli, run_redis_cli, tags};
 use holdfast_tests::replication::{FakePrimary, follow, small_rdb};
 use holdfast_tests::reply::{Reply, encode_command};
 use holdfast_tests::server::{Binary, Options, Role, Server};
-use holdfast_tests::slots::{Nodes, reshard};
+use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 const SOURCE: usize = 0;

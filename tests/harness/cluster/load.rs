@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::client::Routed;
-use super::{Cluster, SLOTS, slot_of, tags};
+use super::{Cluster, slot_of, tags};
 use crate::reply::Reply;
 use crate::wait::wait_until;
 
@@ -20,8 +20,6 @@ const TIMEOUT: Duration = Duration::from_millis(1000);
 /// How long a probe waits for its reply before it is retried. A probe is a write that tests whether a slot accepts
 /// writes again.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Number of slots that are written with one pipeline.
-const PROBE_BATCH_SLOTS: u16 = 128;
 /// Delay before retrying after a failed write.
 const BACK_OFF: Duration = Duration::from_millis(2);
 /// Number of keys that the final check reads with each MGET.
@@ -254,11 +252,11 @@ pub fn writers(cluster: &Cluster) -> Vec<Writer> {
         .collect()
 }
 
-/// Writes to each of `slots`, and repeats until all writes of one attempt succeed. Returns the time since `begin`.
+/// Writes to each of `slots`, and repeats until all writes of one attempt succeed.
 ///
 /// # Errors
 /// Fails on timeout.
-pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> Result<Duration> {
+pub fn wait_until_writable(cluster: &Cluster, slots: &[u16]) -> Result<()> {
     // Build the table of hash tags before probing, because building it is slow.
     tags();
     let mut client = client_with_timeout(cluster, PROBE_TIMEOUT);
@@ -274,9 +272,7 @@ pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> 
         }
         Ok(true)
     });
-    let took = begin.elapsed();
-    waited.with_context(|| format!("{last}\n{}", cluster.logs()))?;
-    Ok(took)
+    waited.with_context(|| format!("{last}\n{}", cluster.logs()))
 }
 
 /// Writes to a slot. Returns the reason if the write is rejected.
@@ -291,48 +287,6 @@ fn probe(client: &mut Routed, slot: u16) -> std::result::Result<(), String> {
 /// The slots to which probes write. The slot range is divided into three equal parts, and these are the first, middle
 /// and last slot of each part. They cover every node group, provided that no part is split between groups.
 pub const PROBES: [u16; 9] = [0, 2730, 5460, 5461, 8192, 10922, 10923, 13653, 16383];
-
-/// Writes to every slot, retrying each until it accepts the write.
-///
-/// # Errors
-/// Fails if a slot does not become writable in time.
-pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
-    let mut client = client(cluster);
-    let mut first = 0;
-    while first < SLOTS {
-        let mut last = String::new();
-        let waited = wait_until("a slot is writable", || match probe_from(&mut client, first) {
-            Ok(written) => {
-                first += written;
-                Ok(true)
-            }
-            Err(why) => {
-                last = format!("slot {first}: {why:#}");
-                client = self::client(cluster);
-                Ok(false)
-            }
-        });
-        waited.with_context(|| format!("{last}\n{}", cluster.logs()))?;
-    }
-    Ok(())
-}
-
-/// Sends writes for the slots from `first` on to its owner, in one pipeline. Returns the number of slots before the first
-/// rejected one. Fails if `first` is rejected.
-fn probe_from(client: &mut Routed, first: u16) -> Result<u16> {
-    let slots = first..SLOTS.min(first + PROBE_BATCH_SLOTS);
-    let keys: Vec<_> = slots
-        .map(|slot| format!("{{{}}}probe", tags()[usize::from(slot)]))
-        .collect();
-    let commands: Vec<Vec<&[u8]>> = keys
-        .iter()
-        .map(|key| vec![b"SET", key.as_bytes(), b"1"])
-        .collect();
-    let replies = client.call_all(first, &commands)?;
-    let written = replies.iter().take_while(|reply| **reply == Reply::ok()).count();
-    ensure!(written > 0, "{:?}", replies.first());
-    Ok(written.try_into()?)
-}
 
 /// Stops the writers and checks that every write confirmed by a replica is still stored. Returns the number of
 /// confirmed writes and the keys of the lost writes.

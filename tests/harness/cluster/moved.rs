@@ -1,9 +1,7 @@
 //! Scenario: all nodes are killed and then restart with each other's addresses, as can happen with containers. Some
-//! nodes restart later than the others. All keys must survive, and every slot must be served soon after the last node
-//! is back.
+//! nodes restart later than the others. All keys must survive, and every slot must be served once the last node is back.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rand::rngs::SmallRng;
@@ -21,21 +19,18 @@ const KEYS: usize = 60;
 /// The results of a series of restarts with swapped addresses.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The length of the outage in each round. It is measured from the start of the last node until every slot has
-    /// accepted a write.
-    pub outages: Vec<Duration>,
     /// Number of keys written.
     pub keys: usize,
     /// Keys that are missing or have the wrong value.
     pub lost: Vec<String>,
 }
 
-/// Runs one round per seed on a new cluster. Some nodes restart late: they stay down for at least `late`, and until the
-/// other nodes have marked them as failed.
+/// Runs one round per seed on a new cluster. Some nodes restart late: they stay down until the other nodes have
+/// marked them as failed.
 ///
 /// # Errors
 /// Fails if the cluster does not form or does not fully recover after a round.
-pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) -> Result<Report> {
+pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>) -> Result<Report> {
     // Ensure that all data is on disk when a node is killed.
     let setup = setup
         .directive("appendonly", "yes")
@@ -47,10 +42,9 @@ pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) 
         write(&cluster, seed, &mut written)?;
         cluster.wait_until_healthy()?;
         let round = Round::new(&cluster, seed);
-        let outage = round
-            .run(&mut cluster, late)
+        round
+            .run(&mut cluster)
             .with_context(|| format!("seed {seed}: {round:?}"))?;
-        report.outages.push(outage);
         cluster
             .wait_until_healthy()
             .and_then(|()| wait_until_equal(&cluster))
@@ -87,23 +81,21 @@ impl Round {
         }
     }
 
-    /// Runs the round. Returns the time from starting the last node until every slot accepts a write.
-    fn run(&self, cluster: &mut Cluster, late: Duration) -> Result<Duration> {
+    /// Runs the round, and waits until every slot accepts a write.
+    fn run(&self, cluster: &mut Cluster) -> Result<()> {
         (0..cluster.count()).for_each(|node| cluster.kill(node));
         let in_time = self.order.len() - self.late;
         for (number, (node, place)) in self.order.iter().enumerate() {
             if number == in_time {
-                self.wait_until_missed(cluster, late)?;
+                self.wait_until_missed(cluster)?;
             }
             cluster.start_at(*node, *place)?;
         }
-        wait_until_writable(cluster, &super::load::PROBES, Instant::now())
+        wait_until_writable(cluster, &super::load::PROBES)
     }
 
-    /// Waits until the restarted nodes have found each other and have marked all remaining nodes as failed. `late` is
-    /// the minimum time to wait.
-    fn wait_until_missed(&self, cluster: &Cluster, late: Duration) -> Result<()> {
-        let begin = Instant::now();
+    /// Waits until the restarted nodes have found each other and have marked all remaining nodes as failed.
+    fn wait_until_missed(&self, cluster: &Cluster) -> Result<()> {
         let (back, missing) = self.order.split_at(self.order.len() - self.late);
         wait_until("the late nodes are missed", || {
             let Ok(nodes) = cluster.ask(back[0].0, "CLUSTER NODES") else {
@@ -113,8 +105,7 @@ impl Round {
                 let mut lines = nodes.lines();
                 lines.any(|line| line.starts_with(id) && line.contains("fail"))
             };
-            let all_missed = missing.iter().all(|(node, _)| is_missed(cluster.id(*node)));
-            Ok(all_missed && begin.elapsed() >= late)
+            Ok(missing.iter().all(|(node, _)| is_missed(cluster.id(*node))))
         })
         .with_context(|| cluster.logs())
     }

@@ -22,9 +22,6 @@ const QUEUED_WRITES: u64 = 100;
 /// The results of a scenario.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Length of the outage: from the start of the fault until all slots were writable again. `None` if the scenario
-    /// expects no outage.
-    pub outage: Option<Duration>,
     /// Number of writes acknowledged with WAIT 1.
     pub acked: usize,
     /// Keys of acknowledged writes that were lost.
@@ -32,9 +29,6 @@ pub struct Outcome {
     /// Number of writes that the old primary acknowledged although they were sent after the failover. This must be 0,
     /// because the new primary never receives such writes.
     pub late: usize,
-    /// How long the old primary kept accepting writes after the fault began. It is measured up to the send time of the
-    /// last acknowledged write.
-    pub last_ack: Option<Duration>,
 }
 
 /// The direction in which a link fails.
@@ -68,7 +62,6 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     let stubborn = pinned_writer(&cluster, MINORITY_CLIENT_SLOT, old);
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let (mine, his) = (cluster.clients(), cluster.clients() + 1);
-    let begin = Instant::now();
     for other in (0..cluster.count()).filter(|node| *node != old) {
         if cut != Cut::Deaf {
             network.cut_one_way(old, other);
@@ -79,7 +72,7 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
         network.cut(his, other);
     }
     network.cut(mine, old);
-    let outage = wait_until_writable(&cluster, &PROBES, begin)?;
+    wait_until_writable(&cluster, &PROBES)?;
     let served = Instant::now();
     // Skip `writers[1]`. Its WAIT cannot succeed, because the new primary's only replica is the isolated node.
     for writer in [&writers[0], &writers[2]] {
@@ -89,15 +82,8 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     network.heal_all();
     cluster.wait_until_healthy()?;
     let late = acked.writes.iter().filter(|write| write.sent > served).count();
-    let last = acked.writes.last().map(|write| write.sent);
     let (acked, lost) = check(&cluster, writers)?;
-    Ok(Outcome {
-        outage: Some(outage),
-        acked,
-        lost,
-        late,
-        last_ack: last.and_then(|last| last.checked_duration_since(begin)),
-    })
+    Ok(Outcome { acked, lost, late })
 }
 
 /// Freezes a primary until another node takes over its slots. Meanwhile, a client sends writes to the frozen primary,
@@ -116,9 +102,8 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     local_client.set_timeout(crate::client::REPLY_TIMEOUT);
     let first = local_client.call(&["SET", &format!("{{{tag}}}first"), "1"])?;
     ensure!(first.text() == Some("OK"), "{first:?}");
-    let begin = Instant::now();
     cluster.stop(old)?;
-    let outage = wait_until_writable(&cluster, &PROBES, begin)?;
+    wait_until_writable(&cluster, &PROBES)?;
     for number in 0..QUEUED_WRITES {
         local_client.send(&["SET", &format!("{{{tag}}}{number}"), "1"])?;
     }
@@ -135,13 +120,7 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     cluster.wait_until_healthy()?;
     let (acked, lost) = check(&cluster, writers)?;
-    Ok(Outcome {
-        outage: Some(outage),
-        acked,
-        lost,
-        late,
-        last_ack: None,
-    })
+    Ok(Outcome { acked, lost, late })
 }
 
 /// Delays every packet between the nodes, and checks that this causes no failover.
@@ -165,11 +144,5 @@ pub fn slow_links(setup: Setup, delay: Duration) -> Result<Outcome> {
         cluster.logs()
     );
     let (acked, lost) = check(&cluster, writers)?;
-    Ok(Outcome {
-        outage: None,
-        acked,
-        lost,
-        late: 0,
-        last_ack: None,
-    })
+    Ok(Outcome { acked, lost, late: 0 })
 }
