@@ -9,7 +9,7 @@
 //! - [`persistence`]: saving and loading
 //! - [`encryption`]: the cost of encryption
 //! - [`replication`]: a primary with replicas
-//! - [`migration`]: slot migration
+//! - [`migration`], [`reshard`]: slot migration
 //! - [`report`]: the result tables
 //! - [`compare`], [`samples`]: the comparison with Redis 8.8 and Valkey 9.1
 //! - [`waits`], [`probe`]: the latency of other clients during slow commands

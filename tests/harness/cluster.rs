@@ -8,8 +8,7 @@
 //! machines.rs   faults of the nodes' processes and disks
 //! redis_cli.rs  runs redis-cli, which forms the cluster
 //! client.rs     a client that caches the slot map and follows redirections
-//! load.rs       writers of numbered keys with WAIT 1, and the check of acknowledged writes
-//! counting.rs   a counter on one node, and its highest acknowledged value
+//! traffic.rs    clients and checked writers for the whole cluster
 //! partitions.rs partitions and frozen processes
 //! moved.rs      all nodes restart with each other's addresses
 //! odd.rs        clock skew and clock jumps; a full disk under the Raft log
@@ -35,9 +34,7 @@ use crate::tls::{ECDSA_P256, write_certificate};
 use crate::wait::wait_until;
 
 pub mod client;
-pub mod counting;
 mod formation;
-pub mod load;
 pub(crate) mod machines;
 pub mod moved;
 pub mod odd;
@@ -46,9 +43,11 @@ mod redis_cli;
 mod setup;
 pub(crate) mod timeline;
 pub mod torture;
+mod traffic;
 
 pub use redis_cli::{redis_cli, run_redis_cli};
 pub use setup::{Formation, Setup};
+pub use traffic::FAULT_TIMEOUT;
 
 /// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
@@ -694,11 +693,15 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns the slot of `key`, which is its CRC-16/XMODEM modulo 16384. This function does not extract hash tags. For
-/// the key `{user}:1`, pass `user`.
+/// Returns the slot of `key`, which is the CRC-16/XMODEM of its hash tag, or of the whole key, modulo 16384.
 pub fn slot_of(key: &[u8]) -> u16 {
+    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let rest = &key[open + 1..];
+        let close = rest.iter().position(|byte| *byte == b'}')?;
+        (close > 0).then(|| &rest[..close])
+    });
     let mut crc = 0u16;
-    for byte in key {
+    for byte in tag.unwrap_or(key) {
         crc ^= u16::from(*byte) << 8;
         for _ in 0..8 {
             crc = (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
@@ -737,6 +740,8 @@ mod tests {
         // The specification's example: CRC-16 of 123456789 is 0x31c3.
         assert_eq!(slot_of(b"123456789"), 0x31c3 % SLOTS);
         assert_eq!(slot_of(b"foo"), 12182);
+        assert_eq!(slot_of(b"a{foo}{b}"), 12182);
+        assert_ne!(slot_of(b"{}{foo}"), 12182);
         let tags = tags();
         assert_eq!(tags.len(), usize::from(SLOTS));
         for slot in [0, 5460, 16383] {

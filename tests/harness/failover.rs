@@ -2,8 +2,6 @@
 //! the current primary. Every acknowledged write must survive, and each client records how long it stalled.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -14,11 +12,10 @@ use crate::replication::{assert_same, follow, wait_for_link};
 use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 use crate::wait::{time_until, wait_until};
+use crate::writer::{Ack, Ledger, UNTHROTTLED, Writer};
 
 /// Number of writes per client between two failovers.
-const WRITES_BETWEEN_FAILOVERS: u64 = 200;
-/// Delay before a client retries when neither server accepts its write.
-const BACK_OFF: Duration = Duration::from_millis(1);
+const WRITES_BETWEEN_FAILOVERS: usize = 200;
 
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +40,7 @@ pub struct Report {
     pub took: Vec<Duration>,
     /// Acknowledged writes.
     pub acked: usize,
-    /// Keys of acknowledged writes that are gone.
+    /// Descriptions of the writes that were lost or applied twice.
     pub lost: Vec<String>,
     /// Total number of full syncs on the two servers. Ideally 1, because a failover should not need a full sync.
     pub full_syncs: u64,
@@ -91,28 +88,35 @@ pub fn campaign(plan: Plan) -> Result<Report> {
     wait_for_link(&nodes[1])?;
     let addresses = [nodes[0].address(), nodes[1].address()];
     let writers: Vec<Writer> = (0..plan.writers)
-        .map(|number| Writer::start(number, addresses, plan.failovers))
-        .collect();
+        .map(|number| start_writer(number, addresses))
+        .collect::<Result<_>>()?;
+    let wait_for_writes = || {
+        writers
+            .iter()
+            .try_for_each(|writer| writer.wait_for(WRITES_BETWEEN_FAILOVERS))
+    };
+    let mut starts = Vec::new();
     let began = Instant::now();
     let mut report = Report::default();
     for round in 0..plan.failovers {
-        wait_for_writes(&writers)?;
+        wait_for_writes()?;
         let (old, new) = (&nodes[round % 2], &nodes[1 - round % 2]);
-        for writer in &writers {
-            writer.shared.round.store(round + 1, Ordering::SeqCst);
-        }
+        starts.push(Instant::now());
         report.took.push(fail_over(old, new)?);
         wait_for_link(old)?;
     }
-    wait_for_writes(&writers)?;
+    wait_for_writes()?;
     report.time = began.elapsed();
     let (primary, replica) = (&nodes[plan.failovers % 2], &nodes[1 - plan.failovers % 2]);
     let mut client = primary.connect()?;
-    for writer in writers {
-        let (number, done) = (writer.number, writer.finish()?);
-        report.acked += done.acked.len();
-        report.pauses.extend(done.pauses);
-        report.lost.extend(missing(&mut client, number, &done.acked)?);
+    for written in Vec::from_iter(writers.into_iter().map(Writer::finish)) {
+        let written = written?;
+        written.ensure_all_answered(&["READONLY"])?;
+        report.acked += written.ledger.acknowledged();
+        report.pauses.extend(longest_pauses(&written.acks, &starts));
+        report
+            .lost
+            .extend(written.ledger.verify(|reads| client.pipeline(reads))?);
     }
     assert_same(primary, replica)?;
     for node in &nodes {
@@ -147,125 +151,27 @@ pub fn fail_over(old: &Server, new: &Server) -> Result<Duration> {
     Ok(took)
 }
 
-fn wait_for_writes(writers: &[Writer]) -> Result<()> {
-    let goals: Vec<u64> = writers
-        .iter()
-        .map(|w| w.count() + WRITES_BETWEEN_FAILOVERS)
-        .collect();
-    wait_until("all clients write", || {
-        let late = writers.iter().zip(&goals).find(|(w, goal)| w.count() < **goal);
-        if let Some((writer, _)) = late {
-            ensure!(!writer.has_ended(), "client {} has ended", writer.number);
-        }
-        Ok(late.is_none())
-    })
-}
-
-/// Returns the keys of acknowledged writes that are missing.
-fn missing(client: &mut Client, number: usize, acked: &[u64]) -> Result<Vec<String>> {
-    let mut missing = Vec::new();
-    for numbers in acked.chunks(1000) {
-        let commands: Vec<Vec<String>> = numbers
-            .iter()
-            .map(|n| vec!["GET".to_owned(), key(number, *n)])
-            .collect();
-        for (n, reply) in numbers.iter().zip(client.pipeline(&commands)?) {
-            if reply != Reply::Bulk(n.to_string().into_bytes()) {
-                missing.push(key(number, *n));
-            }
-        }
-    }
-    Ok(missing)
-}
-
-fn key(writer: usize, n: u64) -> String {
-    format!("w{writer}:{n}")
-}
-
-#[derive(Debug, Default)]
-struct Shared {
-    stop: AtomicBool,
-    /// Index of the most recently started failover.
-    round: AtomicUsize,
-    acked: AtomicU64,
-}
-
-/// A client that writes.
-struct Writer {
-    number: usize,
-    shared: std::sync::Arc<Shared>,
-    thread: Option<JoinHandle<Result<Done>>>,
-}
-
-/// The results of one writer.
-#[derive(Debug)]
-struct Done {
-    acked: Vec<u64>,
-    pauses: Vec<Duration>,
-}
-
-impl Writer {
-    fn start(number: usize, nodes: [SocketAddr; 2], rounds: usize) -> Writer {
-        let shared = std::sync::Arc::new(Shared::default());
-        let own = std::sync::Arc::clone(&shared);
-        let thread = Some(std::thread::spawn(move || write(number, nodes, rounds, &own)));
-        Writer {
-            number,
-            shared,
-            thread,
-        }
-    }
-
-    fn count(&self) -> u64 {
-        self.shared.acked.load(Ordering::Relaxed)
-    }
-
-    fn has_ended(&self) -> bool {
-        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
-    }
-
-    fn finish(mut self) -> Result<Done> {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        let thread = self.thread.take().context("it runs")?;
-        thread.join().ok().context("a client's thread panicked")?
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-fn write(number: usize, nodes: [SocketAddr; 2], rounds: usize, shared: &Shared) -> Result<Done> {
-    let mut done = Done {
-        acked: Vec::new(),
-        pauses: vec![Duration::ZERO; rounds],
-    };
+/// Starts a writer that switches to the other server after each error. It keeps both connections open, so that its
+/// pauses do not include the time to connect.
+fn start_writer(number: usize, nodes: [SocketAddr; 2]) -> Result<Writer> {
     let mut clients = [Client::connect(nodes[0])?, Client::connect(nodes[1])?];
-    let (mut at, mut refused, mut last) = (0, 0, Instant::now());
-    for n in 0.. {
-        if shared.stop.load(Ordering::Relaxed) {
-            break;
+    let ledger = Ledger::new(&format!("w{number}:"));
+    Ok(Writer::with_interval(UNTHROTTLED, ledger, move |write| {
+        let replies = clients[0].pipeline(&write.commands)?;
+        if replies[0].is_error() {
+            clients.reverse();
         }
-        let reply = clients[at].command(&format!("SET {} {n}", key(number, n)))?;
-        if reply == Reply::ok() {
-            let now = Instant::now();
-            if let Some(round) = shared.round.load(Ordering::SeqCst).checked_sub(1) {
-                done.pauses[round] = done.pauses[round].max(now - last);
-            }
-            (last, refused) = (now, 0);
-            done.acked.push(n);
-            shared.acked.fetch_add(1, Ordering::Relaxed);
-            continue;
-        }
-        let text = reply.lines().join(" ");
-        ensure!(text.starts_with("-READONLY"), "{text}");
-        at = 1 - at;
-        refused += 1;
-        if refused > 1 {
-            std::thread::sleep(BACK_OFF);
+        Ok(replies)
+    }))
+}
+
+/// Returns the longest time between two acknowledgements for each failover. `starts` has the failovers' start times.
+fn longest_pauses(acks: &[Ack], starts: &[Instant]) -> Vec<Duration> {
+    let mut pauses = vec![Duration::ZERO; starts.len()];
+    for pair in acks.windows(2) {
+        if let Some(round) = starts.iter().rposition(|start| *start <= pair[1].received) {
+            pauses[round] = pauses[round].max(pair[1].received - pair[0].received);
         }
     }
-    Ok(done)
+    pauses
 }

@@ -6,6 +6,7 @@
 //! - [`server`], [`ports`], [`client`], [`reply`], [`words`]: starting servers and talking to them
 //! - [`ask`], [`wait`]: common queries, and waiting for conditions
 //! - [`machine_lock`]: locks between test processes
+//! - [`writer`]: a client that checks that its acknowledged writes are applied exactly once
 //! - [`failover`]: two servers that swap roles under load
 //! - [`cluster`]: clusters whose nodes are killed, frozen and partitioned under write load
 //! - [`faults`]: full or failing disks
@@ -59,3 +60,4 @@ pub mod transcript;
 pub mod vectors;
 pub mod wait;
 pub mod words;
+pub mod writer;

@@ -128,6 +128,11 @@ impl Reply {
         matches!(self, Reply::Error(_))
     }
 
+    /// Returns `true` if the reply is an error that starts with one of `prefixes`.
+    pub fn is_error_among(&self, prefixes: &[&str]) -> bool {
+        matches!(self, Reply::Error(text) if prefixes.iter().any(|prefix| text.starts_with(prefix.as_bytes())))
+    }
+
     /// Returns `true` for any of the three null types.
     pub fn is_null(&self) -> bool {
         matches!(self, Reply::NullBulk | Reply::NullArray | Reply::Null)

@@ -3,16 +3,13 @@
 //!
 //! Each write is followed by WAIT 1 and counts as acknowledged once a replica has it.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 
 use crate::ask::{info, text};
@@ -20,7 +17,8 @@ use crate::client::Client;
 use crate::ports::free_port;
 use crate::reply::Reply;
 use crate::server::{self, Binary, Role, tool};
-use crate::wait::{Pauses, wait_until};
+use crate::wait::wait_until;
+use crate::writer::{Ledger, Writer, direct};
 
 /// Name under which the sentinels know the primary.
 const NAME: &str = "mymaster";
@@ -244,8 +242,7 @@ impl Deployment {
             Ok(ask(&sentinels).is_some_and(|new| new != old))
         })
         .with_context(|| self.logs())?;
-        let before = writer.count();
-        wait_until("writes continue", || Ok(writer.count() > before)).with_context(|| self.logs())?;
+        writer.wait_for(1).with_context(|| self.logs())?;
         let outage = began.elapsed();
         match failure {
             Failure::Kill => self.nodes[failed].start()?,
@@ -300,92 +297,6 @@ pub fn ask(sentinels: &[SocketAddr]) -> Option<SocketAddr> {
     })
 }
 
-/// A client that writes numbered keys to the current primary, each with WAIT 1.
-pub struct Writer {
-    stop: Arc<AtomicBool>,
-    count: Arc<AtomicUsize>,
-    acked: Arc<Mutex<BTreeSet<u64>>>,
-    thread: Option<std::thread::JoinHandle<()>>,
-}
-
-impl Writer {
-    /// Starts writing.
-    pub fn start(sentinels: Vec<SocketAddr>) -> Writer {
-        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let acked = Arc::new(Mutex::new(BTreeSet::new()));
-        let shared = (Arc::clone(&stop), Arc::clone(&count), Arc::clone(&acked));
-        let thread = std::thread::spawn(move || {
-            let (stop, count, acked) = shared;
-            let mut client: Option<Client> = None;
-            let (mut n, mut pauses) = (0, Pauses::default());
-            while !stop.load(Ordering::Relaxed) {
-                let Some(connected) = &mut client else {
-                    client = ask(&sentinels).and_then(|a| Client::connect(a).ok());
-                    match &mut client {
-                        Some(c) => {
-                            c.set_timeout(Duration::from_millis(800));
-                            pauses = Pauses::default();
-                        }
-                        None => pauses.rest(),
-                    }
-                    continue;
-                };
-                n += 1;
-                match write(connected, n) {
-                    Ok(true) => {
-                        let mut acked = acked.lock().unwrap_or_else(PoisonError::into_inner);
-                        acked.insert(n);
-                        count.fetch_add(1, Ordering::Relaxed);
-                    }
-                    // No replica acknowledged the write, so it may or may not survive.
-                    Ok(false) => {}
-                    Err(_) => client = None,
-                }
-            }
-        });
-        Writer {
-            stop,
-            count,
-            acked,
-            thread: Some(thread),
-        }
-    }
-
-    /// Returns the number of acknowledged writes.
-    pub fn count(&self) -> usize {
-        self.count.load(Ordering::Relaxed)
-    }
-
-    /// Stops the writer and returns the acknowledged key numbers.
-    pub fn finish(mut self) -> BTreeSet<u64> {
-        self.end();
-        std::mem::take(&mut *self.acked.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn end(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
-
-/// Writes one key. Returns `true` if a replica confirmed the write.
-fn write(client: &mut Client, n: u64) -> Result<bool> {
-    let set = client.command(&format!("SET n:{n} {n}"))?;
-    ensure!(set == Reply::ok(), "{set:?}");
-    match client.command("WAIT 1 500")? {
-        Reply::Integer(replicas) => Ok(replicas > 0),
-        other => anyhow::bail!("{other:?}"),
-    }
-}
-
 /// The results of a series of failovers.
 #[derive(Debug)]
 pub struct Report {
@@ -393,8 +304,8 @@ pub struct Report {
     pub outages: Vec<(Failure, Duration)>,
     /// Number of acknowledged writes.
     pub acked: usize,
-    /// Acknowledged writes that were lost.
-    pub lost: Vec<u64>,
+    /// Descriptions of the writes that were lost or applied twice.
+    pub lost: Vec<String>,
 }
 
 /// Triggers the given number of failovers by alternately killing and freezing the primary.
@@ -403,25 +314,25 @@ pub struct Report {
 /// Fails if a failover does not complete.
 pub fn campaign(role: Role, failovers: usize) -> Result<Report> {
     let mut deployment = Deployment::start(role)?;
-    let writer = Writer::start(deployment.sentinels());
-    wait_until("the first writes", || Ok(writer.count() > 20))?;
+    let sentinels = deployment.sentinels();
+    let connect = move || {
+        let mut client = Client::connect(ask(&sentinels).context("no sentinel knows a primary")?)?;
+        client.set_timeout(Duration::from_millis(800));
+        Ok(client)
+    };
+    let writer = Writer::start(Ledger::new("n:").with_wait(), direct(connect));
+    writer.wait_for(21)?;
     let mut outages = Vec::new();
     for n in 0..failovers {
         let failure = if n % 2 == 0 { Failure::Kill } else { Failure::Stop };
         let outage = deployment.fail_over(failure, &writer)?;
         outages.push((failure, outage));
     }
-    let acked = writer.finish();
+    let ledger = writer.finish()?.ledger;
     let mut client = Client::connect(deployment.primary()?)?;
-    let mut lost = Vec::new();
-    for n in &acked {
-        if client.command(&format!("EXISTS n:{n}"))? != Reply::Integer(1) {
-            lost.push(*n);
-        }
-    }
     Ok(Report {
         outages,
-        acked: acked.len(),
-        lost,
+        acked: ledger.acknowledged(),
+        lost: ledger.verify(|reads| client.pipeline(reads))?,
     })
 }

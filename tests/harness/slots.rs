@@ -2,25 +2,21 @@
 //! redirects, writers that verify each key, and a relay that can disconnect a node.
 
 pub mod relay;
-pub mod writers;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::ports::free_cluster_ports;
 use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
-use crate::wait::{Pauses, wait_until, wait_within};
+use crate::wait::{wait_until, wait_within};
 
-/// Number of hash slots.
-pub const SLOTS: u16 = 16384;
 /// How long a client retries before it gives up.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -259,8 +255,9 @@ impl Nodes {
     }
 
     /// Creates a cluster client.
-    pub fn client(&self) -> ClusterClient {
-        ClusterClient::new(self.nodes.iter().map(|node| node.address).collect())
+    pub fn client(&self) -> crate::cluster::client::Routed {
+        let seeds = self.nodes.iter().map(|node| node.address).collect();
+        crate::cluster::client::Routed::new(std::sync::Arc::new(Client::connect), seeds, RETRY_TIMEOUT)
     }
 }
 
@@ -335,143 +332,4 @@ pub fn fields(reply: &Reply) -> Result<Vec<BTreeMap<String, String>>> {
                 .collect())
         })
         .collect()
-}
-
-/// Returns a key's slot, as defined by the Redis Cluster specification.
-pub fn key_slot(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|b| *b == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        let close = rest.iter().position(|b| *b == b'}')?;
-        (close > 0).then(|| &rest[..close])
-    });
-    let crc = tag.unwrap_or(key).iter().fold(0u16, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
-            if crc & 0x8000 != 0 {
-                (crc << 1) ^ 0x1021
-            } else {
-                crc << 1
-            }
-        })
-    });
-    crc % SLOTS
-}
-
-/// The outcome of a command.
-#[derive(Debug)]
-pub enum Answer {
-    /// A reply other than a redirect.
-    Reply(Reply),
-    /// The command may or may not have run, because the connection broke or the node lost its lease.
-    Unknown,
-}
-
-/// A client that follows redirects and retries while a slot is not served.
-pub struct ClusterClient {
-    seeds: Vec<SocketAddr>,
-    owners: BTreeMap<u16, SocketAddr>,
-    links: BTreeMap<SocketAddr, Client>,
-    /// Number of MOVED redirects received.
-    pub moved: u64,
-    /// Number of ASK redirects received.
-    pub asked: u64,
-    /// Number of times that no node served the slot.
-    pub down: u64,
-    /// Maximum reply latency, including redirects.
-    pub longest: Duration,
-}
-
-impl ClusterClient {
-    /// Creates a client with the given seed nodes.
-    pub fn new(seeds: Vec<SocketAddr>) -> Self {
-        Self {
-            seeds,
-            owners: BTreeMap::new(),
-            links: BTreeMap::new(),
-            moved: 0,
-            asked: 0,
-            down: 0,
-            longest: Duration::ZERO,
-        }
-    }
-
-    fn link(&mut self, address: SocketAddr) -> Result<&mut Client> {
-        Ok(match self.links.entry(address) {
-            Entry::Occupied(link) => link.into_mut(),
-            Entry::Vacant(place) => place.insert(Client::connect(address)?),
-        })
-    }
-
-    /// Sends commands for one slot in a single pipeline. If there are several commands, they must form a transaction,
-    /// so that a redirect applies to all of them.
-    ///
-    /// # Errors
-    /// Fails if no node serves the slot before the timeout.
-    pub fn call<A: AsRef<[u8]>>(&mut self, slot: u16, commands: &[Vec<A>]) -> Result<Answer> {
-        let (began, mut turn, mut pauses) = (Instant::now(), 0, Pauses::default());
-        loop {
-            ensure!(
-                began.elapsed() < RETRY_TIMEOUT,
-                "nobody has served slot {slot} for {RETRY_TIMEOUT:?}"
-            );
-            let seed = self.seeds[turn % self.seeds.len()];
-            let address = self.owners.get(&slot).copied().unwrap_or(seed);
-            turn += 1;
-            let Ok(link) = self.link(address) else {
-                // Nothing was sent, so try another node.
-                self.owners.remove(&slot);
-                pauses.rest();
-                continue;
-            };
-            let Ok(replies) = link.pipeline(commands) else {
-                self.links.remove(&address);
-                self.owners.remove(&slot);
-                return Ok(Answer::Unknown);
-            };
-            // The first error decides the outcome of the whole transaction. For example, if one command is redirected,
-            // none of the commands run.
-            let error = replies.iter().find_map(|reply| match reply {
-                Reply::Error(error) => Some(String::from_utf8_lossy(error).into_owned()),
-                _ => None,
-            });
-            let last = replies.into_iter().next_back().context("no reply")?;
-            let Some(error) = error else {
-                self.longest = self.longest.max(began.elapsed());
-                return Ok(Answer::Reply(last));
-            };
-            if let Some(moved) = error.strip_prefix("MOVED ") {
-                self.moved += 1;
-                let (_, address) = moved.split_once(' ').context("MOVED names an address")?;
-                self.owners.insert(slot, address.parse()?);
-            } else if error.starts_with("ASK ") {
-                self.asked += 1;
-            } else if error.starts_with("CLUSTERDOWN")
-                || error.starts_with("TRYAGAIN")
-                || error.starts_with("LOADING")
-            {
-                self.down += 1;
-                self.owners.remove(&slot);
-                pauses.rest();
-            } else if error.starts_with("ERR The lease of this node expired") {
-                // The lease expired because the node stalled during the command, which can happen on a busy machine.
-                // The command may or may not have taken effect.
-                self.owners.remove(&slot);
-                return Ok(Answer::Unknown);
-            } else {
-                bail!("{address}: {error}");
-            }
-        }
-    }
-
-    /// Runs one single-key command. It is retried if the connection breaks, so it must be safe to run twice.
-    ///
-    /// # Errors
-    /// Fails if [`Self::call`] fails.
-    pub fn one<A: AsRef<[u8]> + Clone>(&mut self, words: &[A]) -> Result<Reply> {
-        let slot = key_slot(words.get(1).context("a key")?.as_ref());
-        loop {
-            if let Answer::Reply(reply) = self.call(slot, &[words.to_vec()])? {
-                return Ok(reply);
-            }
-        }
-    }
 }

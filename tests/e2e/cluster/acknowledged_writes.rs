@@ -8,14 +8,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::counting::{AckMode, Counting};
-use holdfast_tests::cluster::load::{PROBES, wait_until_writable};
-use holdfast_tests::cluster::{Cluster, Setup, slot_of, tags};
+use holdfast_tests::cluster::{Cluster, FAULT_TIMEOUT, Setup, slot_of, tags};
 use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Role;
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 use holdfast_tests::words;
+use holdfast_tests::writer::{Ledger, Writer, direct};
 
 use crate::run_exclusively;
 
@@ -48,25 +47,47 @@ fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
     Ok((primary, replicas, tag.context("a key of this primary")?.clone()))
 }
 
+/// What makes a write count as acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AckMode {
+    /// The reply to the write.
+    ByReply,
+    /// The reply to WAIT 1. The write itself does not wait for replicas.
+    ByWait,
+}
+
+/// Increments a counter with the hash tag `tag` on `node`, from that node's host.
+fn start_counting(cluster: &Cluster, node: usize, tag: &str, ack_mode: AckMode) -> Writer {
+    let (connect, address) = (cluster.connect_from(node, FAULT_TIMEOUT), cluster.address(node));
+    let mut ledger = Ledger::new(&format!("{{{tag}}}{ack_mode:?}")).reusing(1);
+    if ack_mode == AckMode::ByWait {
+        ledger = ledger.with_wait();
+    }
+    let connect = move || {
+        let mut client = connect(address)?;
+        client.set_timeout(FAULT_TIMEOUT);
+        if ack_mode == AckMode::ByWait {
+            ensure!(client.command("CLIENT REPLICATION-ACKS none")? == Reply::ok());
+        }
+        Ok(client)
+    };
+    Writer::start(ledger, direct(connect))
+}
+
 #[test]
 #[ignore = "needs root"]
 fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
     let _one = run_exclusively();
     let cluster = Cluster::start(setup())?;
     let (primary, _, key) = follower(&cluster)?;
-    for ack_mode in [AckMode::ByIncr, AckMode::ByWait] {
-        let counting = Counting::start(&cluster, primary, &key, ack_mode);
+    for ack_mode in [AckMode::ByReply, AckMode::ByWait] {
+        let counting = start_counting(&cluster, primary, &key, ack_mode);
         counting.wait_for(200)?;
         cluster.network()?.isolate(primary);
-        wait_until_writable(&cluster, &PROBES)?;
+        cluster.wait_until_writable()?;
         cluster.network()?.heal_all();
         cluster.wait_until_healthy()?;
-        let (acked, there) = counting.finish(&cluster)?;
-        ensure!(
-            acked <= there,
-            "{acked} were answered, {there} are there\n{}",
-            cluster.logs()
-        );
+        cluster.verify([counting])?;
         // Fail back, so that the next round has the same primary.
         cluster.connect(primary)?.call(&["CLUSTER", "FAILOVER"])?;
         wait_until("it is the primary again", || {
@@ -87,7 +108,7 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
     let mut cluster = Cluster::start(durable)?;
     let (primary, replicas, key) = follower(&cluster)?;
     let replica = replicas[0];
-    let counting = Counting::start(&cluster, primary, &key, AckMode::ByIncr);
+    let counting = start_counting(&cluster, primary, &key, AckMode::ByReply);
     counting.wait_for(50)?;
     cluster.network()?.cut(primary, replica);
     wait_until("the primary goes on alone", || {
@@ -106,12 +127,7 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
     ensure!(info(&mut cluster.connect(replica)?, "replication", "role")? == "slave");
     cluster.restart_node(primary)?;
     cluster.wait_until_healthy()?;
-    let (acked, there) = counting.finish(&cluster)?;
-    ensure!(
-        acked <= there,
-        "{acked} were answered, {there} are there\n{}",
-        cluster.logs()
-    );
+    cluster.verify([counting])?;
     Ok(())
 }
 
@@ -123,9 +139,8 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
     setup.replicas = 2;
     let cluster = Cluster::start(setup)?;
     let (primary, replicas, key) = follower(&cluster)?;
-    let waits = Counting::start(&cluster, primary, &key, AckMode::ByWait);
-    let other = format!("{{{key}}}other");
-    let plain = Counting::start(&cluster, primary, &other, AckMode::ByIncr);
+    let waits = start_counting(&cluster, primary, &key, AckMode::ByWait);
+    let plain = start_counting(&cluster, primary, &key, AckMode::ByReply);
     waits.wait_for(50)?;
     plain.wait_for(50)?;
     let minority = [primary, replicas[0]];
@@ -133,18 +148,10 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
         .filter(|node| !minority.contains(node))
         .collect();
     cluster.network()?.part(&minority, &majority);
-    wait_until_writable(&cluster, &PROBES)?;
+    cluster.wait_until_writable()?;
     cluster.network()?.heal_all();
     cluster.wait_until_healthy()?;
-    for counting in [waits, plain] {
-        let (acked, there) = counting.finish(&cluster)?;
-        ensure!(
-            acked <= there,
-            "{acked} were confirmed, {there} are there\n{}",
-            cluster.logs()
-        );
-    }
-    Ok(())
+    cluster.verify([waits, plain]).map(drop)
 }
 
 #[test]

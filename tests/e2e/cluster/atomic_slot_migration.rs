@@ -2,13 +2,18 @@
 //! lost, duplicated or partially visible data.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::client::{Redirections, Routed, TRANSIENT_ERRORS};
+use holdfast_tests::cluster::slot_of;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::slots::relay::Relay;
-use holdfast_tests::slots::{Answer, Nodes, fields, key_slot, writers};
+use holdfast_tests::slots::{Nodes, fields};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::writer::{Ledger, UNTHROTTLED, Writer, routed};
 use holdfast_tests::{datasets, facts};
 use nix::sys::signal::Signal;
 
@@ -26,9 +31,59 @@ fn fill(nodes: &Nodes, keys: usize) -> Result<()> {
     let mut client = nodes.client();
     let value = "v".repeat(1000);
     for i in 0..keys {
-        client.one(&["SET", &format!("fill:{i}"), &value])?;
+        client.run(&["SET", &format!("fill:{i}"), &value])?;
     }
     Ok(())
+}
+
+/// Clients that increment pairs of keys in transactions, as fast as they can.
+struct Load {
+    writers: Vec<Writer>,
+    redirections: Arc<Redirections>,
+}
+
+impl Load {
+    /// Starts the clients, and waits until each has written all its pairs.
+    fn start(nodes: &Nodes, clients: usize, pairs: usize) -> Result<Load> {
+        let redirections = Arc::default();
+        let start = |number| {
+            let ledger = Ledger::new(&format!("w{number}:")).reusing(pairs).in_pairs();
+            Writer::with_interval(
+                UNTHROTTLED,
+                ledger,
+                routed(nodes.client().counting(&redirections)),
+            )
+        };
+        let writers = (0..clients).map(start).collect();
+        let load = Load {
+            writers,
+            redirections,
+        };
+        load.wait_for(pairs).map(|()| load)
+    }
+
+    fn wait_for(&self, more: usize) -> Result<()> {
+        self.writers.iter().try_for_each(|writer| writer.wait_for(more))
+    }
+
+    /// Stops the clients, and checks their keys. Returns the number of writes with an unknown outcome.
+    fn verify(self, nodes: &Nodes) -> Result<usize> {
+        let mut unknown = 0;
+        for writer in self.writers {
+            let written = writer.finish()?;
+            written.ensure_errors_among(&TRANSIENT_ERRORS)?;
+            ensure!(
+                written
+                    .ledger
+                    .verify(|reads| nodes.client().run_each(reads))?
+                    .is_empty()
+            );
+            unknown += written.ledger.unknown();
+        }
+        let asked = self.redirections.asked.load(Ordering::Relaxed);
+        ensure!(asked == 0, "an atomic migration caused {asked} ASK errors");
+        Ok(unknown)
+    }
 }
 
 fn size(client: &mut Client) -> Result<i64> {
@@ -61,17 +116,13 @@ fn slots_migrate_under_load_without_losing_writes() -> Result<()> {
     nodes.replicate(replica, 1)?;
     fill(&nodes, 3000)?;
     set_rate(&nodes, 0, "1mb")?;
-    let seeds: Vec<_> = nodes.nodes[..2].iter().map(|node| node.address).collect();
-    let writers = writers::start(&seeds, 3, 60);
-    writers.wait_for(50)?;
+    let load = Load::start(&nodes, 3, 60)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    writers.wait_for(100)?;
+    load.wait_for(100)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    writers.wait_for(100)?;
-    let seen = writers.finish()?;
-    assert_eq!(seen.unknown, 0, "{seen:?}");
-    assert_eq!(seen.asked, 0, "an atomic migration has no half way: {seen:?}");
-    assert!(seen.moved > 0, "{seen:?}");
+    load.wait_for(100)?;
+    assert!(load.redirections.moved.load(Ordering::Relaxed) > 0);
+    assert_eq!(load.verify(&nodes)?, 0, "writes with an unknown outcome");
     nodes.wait_until_empty(0)?;
     // The imported keys are in the target's log and on its replica.
     holdfast_tests::replication::wait_for_sync(nodes.nodes[1].server()?, nodes.nodes[replica].server()?)?;
@@ -141,19 +192,19 @@ fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
     fill(&nodes, 1500)?;
     let mut client = nodes.client();
     for i in 0..200 {
-        client.one(&["SET", &format!("brief:{i}"), "v", "PX", "300"])?;
-        client.one(&["SET", &format!("kept:{i}"), "v", "PX", "600"])?;
+        client.run(&["SET", &format!("brief:{i}"), "v", "PX", "300"])?;
+        client.run(&["SET", &format!("kept:{i}"), "v", "PX", "600"])?;
     }
     let name = nodes.migrate(0, 1, 0, 16383)?;
     // PERSIST may come too late for some keys, which then expire on both nodes. But if PERSIST succeeds on the source,
     // the key must survive the migration.
     for i in 0..200 {
-        client.one(&["PERSIST", &format!("kept:{i}")])?;
+        client.run(&["PERSIST", &format!("kept:{i}")])?;
     }
-    let kept = |client: &mut holdfast_tests::slots::ClusterClient| -> Result<Vec<usize>> {
+    let kept = |client: &mut Routed| -> Result<Vec<usize>> {
         let mut there = Vec::new();
         for i in 0..200 {
-            if client.one(&["EXISTS", &format!("kept:{i}")])? == Reply::Integer(1) {
+            if client.run(&["EXISTS", &format!("kept:{i}")])? == Reply::Integer(1) {
                 there.push(i);
             }
         }
@@ -178,11 +229,7 @@ fn scan_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
     let mut client = nodes.client();
     let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
     loop {
-        let slot = key_slot(cursor.as_bytes());
-        let words = vec!["CLUSTERSCAN", &cursor, "COUNT", "40", "MATCH", "fill:*"];
-        let Answer::Reply(reply) = client.call(slot, &[words])? else {
-            continue;
-        };
+        let reply = client.run(&["CLUSTERSCAN", &cursor, "COUNT", "40", "MATCH", "fill:*"])?;
         let parts = reply.elements().with_context(|| format!("{reply:?}"))?;
         let [next, found] = parts.as_slice() else {
             anyhow::bail!("{reply:?}");
@@ -362,7 +409,6 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
     // The new node announces the relay's address as its own, so the other nodes reach it through the relay.
     let target = nodes.add_behind_relay(&relay, &own)?;
     fill(&nodes, 3000)?;
-    let seeds: Vec<_> = nodes.nodes.iter().map(|node| node.address).collect();
     let name = nodes.migrate(0, target, 0, 16383)?;
     for _ in 0..3 {
         let begin = relay.bytes();
@@ -375,10 +421,9 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
             Ok(!row["message"].is_empty() || row["state"] == "success")
         })?;
     }
-    let writers = writers::start(&seeds, 2, 20);
-    writers.wait_for(20)?;
+    let load = Load::start(&nodes, 2, 20)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    writers.finish()?;
+    load.verify(&nodes)?;
     let rows = fields(
         &nodes.nodes[0]
             .connect()?
@@ -428,11 +473,11 @@ fn target_failover_cancels_the_migration() -> Result<()> {
     }
     let mut client = nodes.client();
     for i in 0..3000 {
-        let reply = client.one(&["EXISTS", &format!("fill:{i}")])?;
+        let reply = client.run(&["EXISTS", &format!("fill:{i}")])?;
         ensure!(
             reply == Reply::Integer(1),
             "fill:{i} in slot {} is lost",
-            key_slot(format!("fill:{i}").as_bytes())
+            slot_of(format!("fill:{i}").as_bytes())
         );
     }
     Ok(())
@@ -567,12 +612,10 @@ fn invalid_requests_are_rejected() -> Result<()> {
 fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
     let nodes = Nodes::start(2, &[("cluster-slot-migration-max-rate", "50kb")])?;
     fill(&nodes, 100)?;
-    let seeds: Vec<_> = nodes.nodes.iter().map(|node| node.address).collect();
-    let writers = writers::start(&seeds, 3, 10);
-    writers.wait_for(100)?;
+    let load = Load::start(&nodes, 3, 10)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    writers.finish()?;
+    load.verify(&nodes)?;
     Ok(())
 }
 
@@ -587,8 +630,8 @@ fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
             .text(&["CLUSTER", "INFO"])?
             .contains("cluster_raft_voters:3"))
     })?;
-    let slot = key_slot(b"b");
-    nodes.client().one(&["SET", "b", "kept"])?;
+    let slot = slot_of(b"b");
+    nodes.client().run(&["SET", "b", "kept"])?;
     let name = nodes.migrate(0, 1, slot, slot)?;
     // Ask the source first, because the target may not have heard of the migration yet.
     nodes.wait_for_end(0, &name)?;
@@ -604,7 +647,7 @@ fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     nodes.nodes[0].restart()?;
     nodes.nodes[2].restart()?;
     nodes.wait_until_ok()?;
-    assert_eq!(nodes.client().one(&["GET", "b"])?.text(), Some("kept"));
+    assert_eq!(nodes.client().run(&["GET", "b"])?.text(), Some("kept"));
     ensure!(reply.is_error(), "{reply:?}");
     Ok(())
 }

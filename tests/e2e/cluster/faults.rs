@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::moved;
 use holdfast_tests::cluster::odd::{CLOCKS, clocks_jump, log_on_a_full_disk};
-use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
-use holdfast_tests::cluster::{Cluster, Setup, load};
+use holdfast_tests::cluster::partitions::{Cut, cut_off, freeze_primary, slow_links};
+use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::server::Role;
 use holdfast_tests::wait::wait_until;
 
@@ -23,10 +23,9 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "3000")
 }
 
-fn check_no_loss(outcome: Outcome) -> Result<()> {
-    ensure!(outcome.acked > 60, "{outcome:?}");
-    ensure!(outcome.lost.is_empty(), "{outcome:?}");
-    ensure!(outcome.late == 0, "{outcome:?}");
+/// Checks that a scenario has verified enough writes to mean something.
+fn ensure_enough(acknowledged: usize) -> Result<()> {
+    ensure!(acknowledged > 60, "only {acknowledged} writes");
     Ok(())
 }
 
@@ -34,7 +33,7 @@ fn check_no_loss(outcome: Outcome) -> Result<()> {
 #[ignore = "needs root"]
 fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Result<()> {
     let _one = run_exclusively();
-    check_no_loss(cut_off(setup(), Cut::Both)?)
+    ensure_enough(cut_off(setup(), Cut::Both)?)
 }
 
 /// Cuts only the link between a primary and the Raft leader, for longer than the failover time. The primary must keep
@@ -48,7 +47,7 @@ fn one_broken_link_replaces_no_primary() -> Result<()> {
     let leader = cluster.leader().context("a leader")?;
     let primaries = cluster.primaries();
     let other = primaries.iter().find(|node| **node != leader);
-    let writers = load::writers(&cluster);
+    let writers = cluster.start_writers();
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     cluster.network()?.cut(leader, *other.context("another primary")?);
     let begin = Instant::now();
@@ -63,24 +62,22 @@ fn one_broken_link_replaces_no_primary() -> Result<()> {
     }
     cluster.network()?.heal_all();
     cluster.wait_until_healthy()?;
-    let (count, lost) = load::check(&cluster, writers)?;
-    ensure!(count > 60 && lost.is_empty(), "{count} writes, lost: {lost:?}");
-    Ok(())
+    ensure_enough(cluster.verify(writers)?)
 }
 
 #[test]
 #[ignore = "needs root"]
 fn primary_with_one_way_partition_is_replaced() -> Result<()> {
     let _one = run_exclusively();
-    check_no_loss(cut_off(setup(), Cut::Deaf)?)?;
-    check_no_loss(cut_off(setup(), Cut::Mute)?)
+    ensure_enough(cut_off(setup(), Cut::Deaf)?)?;
+    ensure_enough(cut_off(setup(), Cut::Mute)?)
 }
 
 #[test]
 #[ignore = "needs redis-cli"]
 fn resumed_primary_rejects_queued_writes() -> Result<()> {
     let _one = run_exclusively();
-    check_no_loss(freeze_primary(setup())?)
+    ensure_enough(freeze_primary(setup())?)
 }
 
 #[test]
@@ -88,7 +85,7 @@ fn resumed_primary_rejects_queued_writes() -> Result<()> {
 fn slow_links_cause_no_failover() -> Result<()> {
     let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
-    check_no_loss(slow_links(patient, Duration::from_millis(20))?)
+    ensure_enough(slow_links(patient, Duration::from_millis(20))?)
 }
 
 #[test]
@@ -122,9 +119,7 @@ fn the_failover_time_grows_until_a_round_trip_of_250_ms_works() -> Result<()> {
 fn wall_clock_jumps_cause_no_failover() -> Result<()> {
     let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
-    let (acked, lost) = clocks_jump(patient)?;
-    ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");
-    Ok(())
+    ensure_enough(clocks_jump(patient)?)
 }
 
 /// Checks that failover works when the nodes' wall clocks differ. Failure detection and leases must not depend on
@@ -133,16 +128,14 @@ fn wall_clock_jumps_cause_no_failover() -> Result<()> {
 #[ignore = "needs faketime"]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = run_exclusively();
-    check_no_loss(freeze_primary(setup().clocks(&CLOCKS))?)
+    ensure_enough(freeze_primary(setup().clocks(&CLOCKS))?)
 }
 
 #[test]
 #[ignore = "needs unshare"]
 fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
     let _one = run_exclusively();
-    let (acked, lost) = log_on_a_full_disk(setup())?;
-    ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");
-    Ok(())
+    ensure_enough(log_on_a_full_disk(setup())?)
 }
 
 #[test]

@@ -210,7 +210,7 @@ fn used_memory_is_right_after_slots_have_migrated() -> Result<()> {
     let mut client = nodes.client();
     let value = "v".repeat(10_000);
     for i in 0..3000 {
-        client.one(&["SET", &format!("key:{i}"), &value])?;
+        client.run(&["SET", &format!("key:{i}"), &value])?;
     }
     for (from, to) in [(0, 1), (1, 0)] {
         let name = nodes.migrate(from, to, 0, 16383)?;

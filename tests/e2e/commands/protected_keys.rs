@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 use holdfast_tests::ask::text;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Setup};
+use holdfast_tests::cluster::{Cluster, Setup, slot_of};
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::{Nodes, key_slot};
+use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 use crate::persistence::backup::support::{assert_has, digest, info, reply, run, start};
@@ -130,7 +130,7 @@ fn a_server_without_bless_accepts_snapshots_and_migrated_keys() -> Result<()> {
 fn both_kinds_of_migration_keep_the_protection() -> Result<()> {
     let nodes = Nodes::start(2, &[])?;
     let (first, second) = (nodes.nodes[0].server()?, nodes.nodes[1].server()?);
-    let (expected, slot) = (write(&mut first.connect()?, "{a}")?, key_slot(b"a"));
+    let (expected, slot) = (write(&mut first.connect()?, "{a}")?, slot_of(b"a"));
     assert_eq!(
         nodes.wait_for_end(0, &nodes.migrate(0, 1, slot, slot)?)?,
         "success"

@@ -85,8 +85,8 @@ fn exercise_failover(project: &Project) -> Result<()> {
     })?;
     page::run(&[(set, "OK".to_owned())], &repository(), str::to_owned)?;
     let writers = [
-        ContainerWriter::start("failover-host", "host", &format!("echo -p {port}"), 0)?,
-        ContainerWriter::start("failover-app", &project.network(), "echo -h failover", 0)?,
+        ContainerWriter::start("failover-host", "host", &format!("echo -p {port}"), false)?,
+        ContainerWriter::start("failover-app", &project.network(), "echo -h failover", false)?,
     ];
     let progress = || writers.iter().try_for_each(ContainerWriter::wait_for_progress);
     let primary = || {
@@ -116,7 +116,7 @@ fn exercise_failover(project: &Project) -> Result<()> {
 
     // The node that was killed is needed now.
     project.while_disconnected(primary()?, progress)?;
-    writers.iter().try_for_each(ContainerWriter::verify)
+    writers.into_iter().try_for_each(ContainerWriter::verify)
 }
 
 fn exercise_cluster(project: &Project) -> Result<()> {
@@ -143,12 +143,12 @@ fn exercise_cluster(project: &Project) -> Result<()> {
     let ids = NODES.map(|node| project.ask(node, "CLUSTER MYID"));
     let from_host = format!("ports=({}); echo -c -p ${{ports[n % 6]}}", ports.join(" "));
     let writers = [
-        ContainerWriter::start("cluster-host", "host", &from_host, 0)?,
+        ContainerWriter::start("cluster-host", "host", &from_host, false)?,
         ContainerWriter::start(
             "cluster-app",
             &project.network(),
             "echo -c -h node-$((n % 6 + 1))",
-            0,
+            false,
         )?,
     ];
     fail_primaries(project, &NODES, &writers, wait_for_cluster)?;
@@ -160,7 +160,7 @@ fn exercise_cluster(project: &Project) -> Result<()> {
     project.up()?;
     wait_for_cluster(project)?;
     assert_eq!(NODES.map(|node| project.ask(node, "CLUSTER MYID")), ids);
-    writers.iter().try_for_each(ContainerWriter::verify)?;
+    writers.into_iter().try_for_each(ContainerWriter::verify)?;
     ensure!(project.metrics("node-6")?.contains("redis_connected_clients"));
     Ok(())
 }
@@ -171,11 +171,11 @@ fn exercise_sentinel(project: &Project) -> Result<()> {
         format!("printf -- '-h %s -p %s' $(redis-cli -p {port} sentinel get-master-addr-by-name mymaster)");
     let shared = format!("container:{}", project.container("sentinel-client")?);
     let writers = [
-        ContainerWriter::start("sentinel-host", "host", &target, 1)?,
-        ContainerWriter::start("sentinel-app", &shared, &target, 1)?,
+        ContainerWriter::start("sentinel-host", "host", &target, true)?,
+        ContainerWriter::start("sentinel-app", &shared, &target, true)?,
     ];
     fail_primaries(project, &SERVERS, &writers, wait_for_sentinels)?;
-    writers.iter().try_for_each(ContainerWriter::verify)
+    writers.into_iter().try_for_each(ContainerWriter::verify)
 }
 
 /// Causes two failovers: first by stopping a primary, then by disconnecting a primary from the network. Each time,

@@ -1,73 +1,81 @@
-//! Clients that keep writing during failures, and then check that their acknowledged writes exist.
+//! Checked writers that send their commands with redis-cli, from inside a container.
 
-use anyhow::{Result, ensure};
-use holdfast_tests::docker::{Container, Images, docker, poll_slowly};
+use std::sync::Arc;
+use std::time::Duration;
 
-/// Writes numbered keys until /stop exists. Prints a key's number once `$REPLICAS` replicas have the key.
-const WRITE: &str = r#"
-while [ ! -e /stop ]; do
-    n=$((n + 1))
-    if [ $REPLICAS = 0 ]; then
-        # When redis-cli reads its input, it first sends COMMAND DOCS, which can use up the timeout.
-        replies="$(timeout 2 redis-cli $(eval "$TARGET") SET $NAME:$n $n) 0"
-    else
-        replies=$(printf 'SET %s %s\nWAIT %s 1000\n' $NAME:$n $n $REPLICAS | timeout 2 redis-cli $(eval "$TARGET"))
-    fi
-    case $(echo $replies) in *"OK "[$REPLICAS-9]) echo $n | tee -a /acknowledged ;; esac
-    sleep 0.3
-done
-touch /stopped
-sleep 3600"#;
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::docker::{Container, Images, poll_slowly};
+use holdfast_tests::reply::Reply;
+use holdfast_tests::writer::{Command, Ledger, Writer};
 
-/// Prints the values of all acknowledged keys, and any errors.
-const READ: &str =
-    r#"sed "s/^/GET $NAME:/" /acknowledged | redis-cli $(eval "$TARGET") 2>&1 | grep -v Redirected"#;
+/// The pause between two writes is long, because each write starts several processes.
+const WRITE_INTERVAL: Duration = Duration::from_millis(300);
+const WRITE_TIMEOUT_SECONDS: u32 = 2;
+const READ_TIMEOUT_SECONDS: u32 = 60;
 
-/// A container that runs redis-cli in a loop.
-pub struct ContainerWriter(Container);
+pub struct ContainerWriter {
+    writer: Writer,
+    container: Arc<Container>,
+}
 
 impl ContainerWriter {
-    /// Starts the writer in a container. `target` is a shell command that prints the redis-cli options for each write.
-    /// That command can read the number of the current write from `$n`.
-    pub fn start(name: &str, network: &str, target: &str, replicas: u8) -> Result<Self> {
-        let variables = [
-            format!("NAME={name}"),
-            format!("TARGET={target}"),
-            format!("REPLICAS={replicas}"),
-        ];
-        let mut options = vec!["--network", network];
-        options.extend(variables.iter().flat_map(|variable| ["--env", variable.as_str()]));
-        Container::start(name, &options, &Images::get()?.base, &["bash", "-c", WRITE]).map(Self)
-    }
-
-    fn acknowledged(&self) -> Result<String> {
-        docker(&["logs", &self.0.name])
+    /// Starts the writer. `target` is a shell command that prints the redis-cli options for each write. That command can
+    /// read the number of the current write from `$n`.
+    pub fn start(name: &str, network: &str, target: &str, uses_wait: bool) -> Result<Self> {
+        let ledger = Ledger::new(&format!("{name}:"));
+        let ledger = if uses_wait { ledger.with_wait() } else { ledger };
+        let options = ["--network", network, "--env", &format!("TARGET={target}")];
+        let container = Container::start(name, &options, &Images::get()?.base, &["sleep", "infinity"])?;
+        let container = Arc::new(container);
+        let (own, mut number) = (Arc::clone(&container), 0);
+        let writer = Writer::with_interval(WRITE_INTERVAL, ledger, move |write| {
+            number += 1;
+            send(&own, number, WRITE_TIMEOUT_SECONDS, &write.commands)
+        });
+        Ok(Self { writer, container })
     }
 
     pub fn wait_for_progress(&self) -> Result<()> {
-        let wanted = self.acknowledged()?.lines().count() + 6;
-        poll_slowly(&format!("{} writes", self.0.name), || {
-            Ok(self.acknowledged()?.lines().count() >= wanted)
-        })
+        self.writer.wait_for(6).context(self.container.name.clone())
     }
 
-    /// Stops writing and reads all acknowledged keys.
-    pub fn verify(&self) -> Result<()> {
-        self.0.exec(&[
-            "sh",
-            "-c",
-            "touch /stop; until [ -e /stopped ]; do sleep 0.1; done",
-        ])?;
-        let mut values = String::new();
-        poll_slowly("no read returns an error", || {
-            values = self.0.exec(&["bash", "-c", READ])?;
-            Ok(!values.contains(char::is_alphabetic))
-        })?;
-        let acknowledged = self.acknowledged()?;
-        ensure!(
-            values == acknowledged,
-            "wrote {acknowledged:?}, but read {values:?}"
-        );
-        Ok(())
+    /// Stops writing, and checks all keys.
+    pub fn verify(self) -> Result<()> {
+        let (ledger, mut found) = (self.writer.finish()?.ledger, Ok(Vec::new()));
+        let waited = poll_slowly("no read returns an error", || {
+            found = ledger.verify(|reads| send(&self.container, 0, READ_TIMEOUT_SECONDS, reads));
+            Ok(found.is_ok())
+        });
+        ensure!(found.as_ref().is_ok_and(Vec::is_empty), "{found:?}");
+        waited
     }
+}
+
+/// Runs commands whose replies are numbers or null. Fails on any other reply.
+fn send(
+    container: &Container,
+    number: usize,
+    timeout_seconds: u32,
+    commands: &[Command],
+) -> Result<Vec<Reply>> {
+    let cli = format!(r#"timeout {timeout_seconds} redis-cli --csv $(eval "$TARGET")"#);
+    let lines = Vec::from_iter(commands.iter().map(|words| words.join(" ")));
+    // When redis-cli reads its input, it first sends COMMAND DOCS, which can use up the timeout.
+    let script = match &lines[..] {
+        [line] => format!("n={number}; {cli} {line}"),
+        _ => format!("n={number}; echo '{}' | {cli}", lines.join("\n")),
+    };
+    let output = container.exec(&["bash", "-c", &script])?;
+    let parse = |line: &str| match line {
+        "NULL" => Some(Reply::NullBulk),
+        _ => line.trim_matches('"').parse().ok().map(Reply::Integer),
+    };
+    let replies = output
+        .lines()
+        .filter(|line| !line.contains("Redirected"))
+        .map(parse);
+    let replies = replies.collect::<Option<Vec<_>>>();
+    replies
+        .filter(|replies| replies.len() == commands.len())
+        .context(output)
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::digest;
-use holdfast_tests::cluster::client::Routed;
 use holdfast_tests::cluster::{Cluster, Setup, slot_of};
 use holdfast_tests::datasets::every_encoding;
 use holdfast_tests::page::{self, Line, Page};
@@ -15,15 +14,10 @@ use holdfast_tests::server::{Options, Role, Server, tool};
 use holdfast_tests::wait::{wait_for, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/guide/migrate-cluster.md");
-const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
-
-fn client(cluster: &Cluster) -> Routed {
-    Routed::new(cluster.connect_from(0, TIMEOUT), cluster.addresses(), TIMEOUT)
-}
 
 /// Writes keys of every type and encoding to their slot owners.
 fn fill(cluster: &Cluster) -> Result<()> {
-    let mut client = client(cluster);
+    let mut client = cluster.client();
     for words in every_encoding() {
         let key = match &words[0][..] {
             b"XGROUP" => 2,
@@ -151,7 +145,7 @@ fn convert_and_return(role: Role) -> Result<()> {
             Ok(!cluster.connect(0)?.call(&["FCALL_RO", name, "0"])?.is_error())
         })?;
     }
-    let set = client(&cluster).call(slot_of(b"here"), &["SET", "here", "1"])?;
+    let set = cluster.client().call(slot_of(b"here"), &["SET", "here", "1"])?;
     ensure!(!set.is_error(), "{set:?}");
     cluster.wait_until_healthy()?;
     let data = digests(&cluster)?;

@@ -4,11 +4,8 @@
 //!
 //! `REPLICATION_ROUNDS=20` repeats all scenarios 20 times.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -18,7 +15,8 @@ use holdfast_tests::namespaces::Network;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::resync::{Plan, run};
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::wait::{Pauses, wait_until};
+use holdfast_tests::wait::wait_until;
+use holdfast_tests::writer::{Ledger, Writer, direct};
 use nix::sys::signal::Signal;
 
 /// The host of the client that writes.
@@ -163,71 +161,16 @@ impl Pair {
     }
 }
 
-/// A client that writes numbered keys to the current primary, each with WAIT 1.
-struct Writer {
-    stop: Arc<AtomicBool>,
-    count: Arc<AtomicUsize>,
-    thread: JoinHandle<BTreeSet<u64>>,
-}
-
-impl Writer {
-    fn start(pair: &Pair) -> Writer {
-        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (network, to) = (Arc::clone(&pair.network), Arc::clone(&pair.to));
-        let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&count));
-        let thread = std::thread::spawn(move || {
-            let mut acked = BTreeSet::new();
-            let mut client: Option<Client> = None;
-            let (mut n, mut pauses) = (0, Pauses::default());
-            while !stopped.load(Ordering::Relaxed) {
-                let address = *to.lock().unwrap_or_else(PoisonError::into_inner);
-                let Some(connected) = client.as_mut().filter(|c| c.address() == address) else {
-                    client = network.host(CLIENT).connect(address).ok();
-                    match &mut client {
-                        Some(client) => {
-                            client.set_timeout(Duration::from_secs(3));
-                            pauses = Pauses::default();
-                        }
-                        None => pauses.rest(),
-                    }
-                    continue;
-                };
-                n += 1;
-                match write(connected, n) {
-                    Ok(true) => {
-                        acked.insert(n);
-                        counted.fetch_add(1, Ordering::Relaxed);
-                    }
-                    // The write may or may not survive.
-                    Ok(false) => {}
-                    Err(_) => client = None,
-                }
-            }
-            acked
-        });
-        Writer { stop, count, thread }
-    }
-
-    /// Waits until 20 more writes are acknowledged.
-    fn wait_for_writes(&self) -> Result<()> {
-        let goal = self.count.load(Ordering::Relaxed) + 20;
-        wait_until("writes are acknowledged", || {
-            Ok(self.count.load(Ordering::Relaxed) >= goal)
-        })
-    }
-
-    fn finish(self) -> Result<BTreeSet<u64>> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().ok().context("the writer panicked")
-    }
-}
-
-fn write(client: &mut Client, n: u64) -> Result<bool> {
-    let set = client.command(&format!("SET n:{n} {n}"))?;
-    if set != Reply::ok() {
-        return Ok(false);
-    }
-    Ok(client.command("WAIT 1 500")?.integer().is_some_and(|n| n > 0))
+/// Starts a client that writes to the current primary, with WAIT 1.
+fn start_writer(pair: &Pair) -> Writer {
+    let (network, to) = (Arc::clone(&pair.network), Arc::clone(&pair.to));
+    let connect = move || {
+        let address = *to.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = network.host(CLIENT).connect(address)?;
+        client.set_timeout(Duration::from_secs(3));
+        Ok(client)
+    };
+    Writer::start(Ledger::new("n:").with_wait(), direct(connect))
 }
 
 fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
@@ -236,28 +179,28 @@ fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.network.cut(primary, replica);
     pair.wait_for_loss()?;
     pair.heal()?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     pair.network.cut_one_way(primary, replica);
     pair.wait_for_loss()?;
     pair.heal()?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     // The replica can receive but not send.
     pair.network.cut_one_way(replica, primary);
     pair.wait_until_alone()?;
     pair.heal()?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     pair.network.slow(replica, Duration::from_millis(40));
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     pair.fail_over()?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     pair.network.slow(replica, Duration::ZERO);
     pair.fail_over()?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     pair.nodes[pair.replica()].signal(Signal::SIGSTOP)?;
     pair.wait_until_alone()?;
     pair.nodes[pair.replica()].signal(Signal::SIGCONT)?;
     pair.wait_for_link()?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     ensure!(
         pair.full_syncs()? == full,
         "all of that is mended with what is missing:\n{}",
@@ -273,7 +216,7 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.promote()?;
     pair.nodes[old].signal(Signal::SIGCONT)?;
     pair.follow(old)?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     // Create a split brain: promote the replica during a partition, while clients keep writing to the old primary.
     let old = pair.primary;
     pair.network.cut(0, 1);
@@ -285,14 +228,14 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.swap();
     pair.network.heal_all();
     pair.follow(old)?;
-    writer.wait_for_writes()?;
+    writer.wait_for(20)?;
     // The primary is killed, and a new server starts on its host.
     let old = pair.primary;
     pair.nodes[old].signal(Signal::SIGKILL)?;
     pair.promote()?;
     pair.nodes[old] = start(&pair.network, old)?;
     pair.follow(old)?;
-    writer.wait_for_writes()
+    writer.wait_for(20)
 }
 
 #[test]
@@ -301,24 +244,18 @@ fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
     let rounds = std::env::var("REPLICATION_ROUNDS").ok();
     let rounds: usize = rounds.map_or(Ok(1), |text| text.parse())?;
     let mut pair = Pair::start()?;
-    let writer = Writer::start(&pair);
-    writer.wait_for_writes()?;
+    let writer = start_writer(&pair);
+    writer.wait_for(20)?;
     for _ in 0..rounds {
         cut_and_slow(&mut pair, &writer)?;
         lose_the_primary(&mut pair, &writer)?;
     }
-    let acked = writer.finish()?;
-    ensure!(acked.len() > 100, "{} writes", acked.len());
+    let ledger = writer.finish()?.ledger;
+    ensure!(ledger.acknowledged() > 100, "{} writes", ledger.acknowledged());
     pair.compare()?;
     let mut client = pair.client(pair.primary)?;
-    for n in &acked {
-        let found = client.command(&format!("GET n:{n}"))?;
-        ensure!(
-            found == Reply::Bulk(n.to_string().into_bytes()),
-            "{n} is lost:\n{}",
-            pair.logs()
-        );
-    }
+    let anomalies = ledger.verify(|reads| client.pipeline(reads))?;
+    ensure!(anomalies.is_empty(), "{anomalies:?}\n{}", pair.logs());
     // Writes that the old primary accepted during the partition are gone from both servers.
     assert_eq!(client.command("EXISTS unheard:0 unheard:49")?, Reply::Integer(0));
     Ok(())

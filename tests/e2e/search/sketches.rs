@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{digest, persistence};
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Setup, load, slot_of};
+use holdfast_tests::cluster::{Cluster, FAULT_TIMEOUT, Setup, slot_of};
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
@@ -92,7 +92,7 @@ fn a_slot_migration_keeps_the_digest() -> Result<()> {
     );
     let slot = slot_of(b"s");
     let owner = || {
-        let address = load::client(&cluster).owner(slot)?;
+        let address = cluster.client_with_timeout(FAULT_TIMEOUT).owner(slot)?;
         cluster
             .addresses()
             .iter()

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::Spread;
-use crate::cluster::load::client;
-use crate::cluster::{Cluster, Setup, tags};
+use crate::cluster::{Cluster, FAULT_TIMEOUT, Setup, tags};
 use crate::reply::{Reply, encode_command};
 use crate::server::Role;
 use crate::wait::time_until;
@@ -90,7 +89,7 @@ pub fn planned_pauses(role: Role, failovers: usize) -> Result<Vec<Duration>> {
     let key = &tags()[usize::from(SLOT)];
     let fail_over = |_| {
         cluster.wait_until_healthy()?;
-        let mut writer = client(&cluster);
+        let mut writer = cluster.client_with_timeout(FAULT_TIMEOUT);
         let old = writer.owner(SLOT)?;
         let primary = cluster.addresses().iter().position(|address| *address == old);
         let replica =
@@ -120,7 +119,7 @@ fn run_round(
     waits: bool,
     duration: Duration,
 ) -> Result<WriteRound> {
-    let primary = client(cluster).owner(SLOT)?;
+    let primary = cluster.client().owner(SLOT)?;
     let expected = if waits { "+OK\r\n:1\r\n" } else { "+OK\r\n" }.repeat(depth);
     let mut connections = Vec::new();
     for number in 0..clients {

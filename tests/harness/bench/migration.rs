@@ -9,7 +9,6 @@ use anyhow::{Context, Result, ensure};
 
 use super::{Effort, Spread};
 use crate::client::Client;
-use crate::cluster::client::Routed;
 use crate::cluster::{Cluster, Setup, tags};
 use crate::server::Role;
 use crate::slots::rows;
@@ -118,14 +117,6 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
     Ok(lines.collect())
 }
 
-fn client(cluster: &Cluster) -> Routed {
-    Routed::new(
-        cluster.connect_from(0, REPLY_TIMEOUT),
-        cluster.addresses(),
-        REPLY_TIMEOUT,
-    )
-}
-
 fn key(slot: u16, number: u64) -> String {
     format!("{{{}}}{number}", tags()[usize::from(slot)])
 }
@@ -184,7 +175,7 @@ fn once(role: Role, way: Way, effort: Effort) -> Result<Once> {
 }
 
 fn fill(cluster: &Cluster, size: Size) -> Result<()> {
-    let mut client = client(cluster);
+    let mut client = cluster.client();
     let value = "v".repeat(VALUE_BYTES);
     for slot in 0..size.slots {
         let names: Vec<String> = (0..size.keys).map(|number| key(slot, number)).collect();
@@ -210,7 +201,7 @@ fn write(
     written: &AtomicU64,
     longest_us: &AtomicU64,
 ) -> Result<()> {
-    let mut client = client(cluster);
+    let mut client = cluster.client();
     let value = "w".repeat(VALUE_BYTES);
     // Jump between distant slots, so that the writes cover migrated, migrating and not yet migrated slots.
     let mut turn = writer * 7919;

@@ -4,16 +4,36 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::{Connect, SLOTS};
+use super::{Connect, SLOTS, slot_of};
 use crate::client::Client;
 use crate::reply::Reply;
+use crate::wait::wait_for;
 
 /// Maximum number of redirections per command, as in redis-py and ioredis.
 const MAX_REDIRECTIONS: usize = 16;
+
+/// Errors that end without an operator's help. A lease expires if the node stalls, which happens on a busy machine.
+pub const TRANSIENT_ERRORS: [&str; 4] = [
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "LOADING",
+    "ERR The lease of this node expired",
+];
+
+/// The numbers of redirections that clients have followed.
+#[derive(Debug, Default)]
+pub struct Redirections {
+    /// Number of MOVED errors.
+    pub moved: AtomicU64,
+    /// Number of ASK errors.
+    pub asked: AtomicU64,
+}
 
 /// A client that routes each command to the owner of its slot.
 pub struct Routed {
@@ -24,6 +44,7 @@ pub struct Routed {
     owners: Vec<Option<SocketAddr>>,
     connections: HashMap<SocketAddr, Client>,
     timeout: Duration,
+    redirections: Arc<Redirections>,
 }
 
 impl Routed {
@@ -36,7 +57,49 @@ impl Routed {
             owners: vec![None; usize::from(SLOTS)],
             connections: HashMap::new(),
             timeout,
+            redirections: Arc::default(),
         }
+    }
+
+    /// Counts this client's redirections in `redirections`.
+    #[must_use]
+    pub fn counting(mut self, redirections: &Arc<Redirections>) -> Routed {
+        self.redirections = Arc::clone(redirections);
+        self
+    }
+
+    /// Runs a command whose second word is its key. Repeats it after a broken connection or one of the
+    /// [`TRANSIENT_ERRORS`], so it must be safe to run twice.
+    ///
+    /// # Errors
+    /// Fails on another error reply, or if no node serves the key in time.
+    pub fn run<A: AsRef<[u8]>>(&mut self, words: &[A]) -> Result<Reply> {
+        let (slot, mut last) = (slot_of(words[1].as_ref()), String::new());
+        let waited = wait_for("a node serves the slot", || {
+            match self.call(slot, words) {
+                Ok(reply) if !reply.is_error() => return Ok(Some(reply)),
+                Ok(reply) if !reply.is_error_among(&TRANSIENT_ERRORS) => bail!("{reply:?}"),
+                Ok(reply) => last = format!("{reply:?}"),
+                Err(error) => last = format!("{error:#}"),
+            }
+            self.owners.fill(None);
+            Ok(None)
+        });
+        waited.with_context(|| format!("slot {slot}: {last}"))
+    }
+
+    /// Runs each command as [`Routed::run`] does, but saves round trips if many keys have the same owner.
+    ///
+    /// # Errors
+    /// Fails if [`Routed::run`] fails.
+    pub fn run_each<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> Result<Vec<Reply>> {
+        let slot = commands.first().map_or(0, |words| slot_of(words[1].as_ref()));
+        let mut replies = self.call_all(slot, commands).unwrap_or_default().into_iter();
+        let complete = |words: &Vec<A>| match replies.next() {
+            Some(reply) if !reply.is_error() => Ok(reply),
+            Some(_) | None => self.run(words),
+        };
+        commands.iter().map(complete).collect()
     }
 
     /// Runs one command on the owner of `slot`. An error reply other than a redirection is returned as `Ok`. After a
@@ -50,11 +113,15 @@ impl Routed {
         replies.pop().context("a reply for the command")
     }
 
-    /// Runs commands on the owner of `slot` in one pipeline. If the first is redirected, all are resent.
+    /// Runs commands on the owner of `slot` in one pipeline. If the first is redirected, or a command of a
+    /// transaction, all are resent.
     ///
     /// # Errors
     /// Fails in the same cases as [`Routed::call`].
-    pub fn call_all(&mut self, slot: u16, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>> {
+    pub fn call_all<A: AsRef<[u8]>>(&mut self, slot: u16, commands: &[Vec<A>]) -> Result<Vec<Reply>> {
+        let is_transaction = commands
+            .first()
+            .is_some_and(|words| words[0].as_ref() == b"MULTI");
         let mut asking = None;
         for _ in 0..MAX_REDIRECTIONS {
             let owner = match asking {
@@ -70,16 +137,33 @@ impl Routed {
                 }
             };
             asking = None;
-            match replies.first().and_then(redirection) {
-                Some((true, to)) => asking = Some(to),
-                Some((false, to)) => self.owners[usize::from(slot)] = Some(to),
+            let decisive = if is_transaction { replies.len() } else { 1 };
+            match replies
+                .iter()
+                .take(decisive)
+                .find(|reply| reply.is_error())
+                .and_then(redirection)
+            {
+                Some((true, to)) => {
+                    self.redirections.asked.fetch_add(1, Ordering::Relaxed);
+                    asking = Some(to);
+                }
+                Some((false, to)) => {
+                    self.redirections.moved.fetch_add(1, Ordering::Relaxed);
+                    self.owners[usize::from(slot)] = Some(to);
+                }
                 None => return Ok(replies),
             }
         }
         bail!("too many redirects for slot {slot}")
     }
 
-    fn call_at(&mut self, at: SocketAddr, commands: &[Vec<&[u8]>], asking: bool) -> Result<Vec<Reply>> {
+    fn call_at<A: AsRef<[u8]>>(
+        &mut self,
+        at: SocketAddr,
+        commands: &[Vec<A>],
+        asking: bool,
+    ) -> Result<Vec<Reply>> {
         let client = match self.connections.entry(at) {
             std::collections::hash_map::Entry::Occupied(entry) => entry.into_mut(),
             std::collections::hash_map::Entry::Vacant(entry) => {
@@ -92,7 +176,11 @@ impl Routed {
         if asking {
             all.push(vec![b"ASKING"]);
         }
-        all.extend(commands.iter().cloned());
+        all.extend(
+            commands
+                .iter()
+                .map(|words| words.iter().map(AsRef::as_ref).collect()),
+        );
         let mut replies = client.pipeline(&all)?;
         if asking {
             replies.remove(0);

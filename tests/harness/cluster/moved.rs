@@ -8,7 +8,6 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::load::{client, wait_until_writable};
 use super::{Cluster, NodeLocation, Setup, slot_of};
 use crate::reply::Reply;
 use crate::wait::wait_until;
@@ -91,7 +90,7 @@ impl Round {
             }
             cluster.start_at(*node, *place)?;
         }
-        wait_until_writable(cluster, &super::load::PROBES)
+        cluster.wait_until_writable()
     }
 
     /// Waits until the restarted nodes have found each other and have marked all remaining nodes as failed.
@@ -112,7 +111,7 @@ impl Round {
 }
 
 fn write(cluster: &Cluster, seed: u64, written: &mut BTreeMap<String, String>) -> Result<()> {
-    let mut client = client(cluster);
+    let mut client = cluster.client();
     for number in 0..KEYS {
         let (key, value) = (format!("moved:{number}"), format!("{seed}"));
         let reply = client.call(slot_of(key.as_bytes()), &["SET", &key, &value])?;
@@ -127,7 +126,7 @@ fn write(cluster: &Cluster, seed: u64, written: &mut BTreeMap<String, String>) -
 }
 
 fn lost(cluster: &Cluster, written: &BTreeMap<String, String>) -> Result<Vec<String>> {
-    let mut client = client(cluster);
+    let mut client = cluster.client();
     let mut lost = Vec::new();
     for (key, value) in written {
         let reply = client.call(slot_of(key.as_bytes()), &["GET", key])?;

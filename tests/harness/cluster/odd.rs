@@ -1,10 +1,10 @@
 //! Tests a cluster under two machine faults. In the first scenario, wall clocks are off by up to a minute and jump by
 //! hours. In the second, the disk that holds the Raft log fills up. Clients write with WAIT 1 throughout.
+//! Each scenario fails if a write is lost, and returns the number of acknowledged writes.
 
 use anyhow::{Context, Result, ensure};
 
 use super::client::Routed;
-use super::load::{check, client, writers};
 use super::{Cluster, NODE_QUERY_TIMEOUT, Setup, tags};
 use crate::client::Client;
 use crate::clocks::ahead;
@@ -19,25 +19,21 @@ const SMALL_DISK_KB: u32 = 4096;
 /// Size in bytes of a function library. The test loads the library repeatedly to fill the Raft log.
 const LIBRARY_BYTES: usize = 100_000;
 
-/// The result of a scenario, as `(confirmed, lost)`. `confirmed` counts the writes for which `WAIT 1` succeeded. `lost`
-/// lists the keys of those writes that were missing afterwards.
-pub type Kept = (usize, Vec<String>);
-
 /// Scenario: each node in turn has its wall clock set an hour ahead and then an hour back. All nodes must keep their
 /// roles, and a key with a one-day TTL must not expire early.
 ///
 /// # Errors
 /// Fails if a role changes, writes stall, or a key has the wrong TTL.
-pub fn clocks_jump(setup: Setup) -> Result<Kept> {
+pub fn clocks_jump(setup: Setup) -> Result<usize> {
     let cluster = Cluster::start(setup.clocks(&CLOCKS))?;
     let before = cluster.primaries();
-    let mut expiring = client(&cluster);
+    let mut expiring = cluster.client();
     let keys = [100u16, 8000, 16000].map(|slot| (slot, format!("{{{}}}day", tags()[usize::from(slot)])));
     for (slot, key) in &keys {
         let reply = expiring.call(*slot, &["SET", key, "1", "EX", "86400"])?;
         ensure!(reply.text() == Some("OK"), "{reply:?}");
     }
-    let writers = writers(&cluster);
+    let writers = cluster.start_writers();
     for (node, clock) in CLOCKS.iter().enumerate().take(cluster.count()) {
         for jump in [HOUR_SECONDS, -HOUR_SECONDS] {
             cluster.clock(node)?.set(clock + jump)?;
@@ -63,7 +59,7 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
         ensure!(fits, "{key} lives for {left:?} s");
     }
     cluster.wait_until_healthy()?;
-    check(&cluster, writers)
+    cluster.verify(writers)
 }
 
 /// Scenario: node 0 is a primary, and its disk is too full for new Raft entries. The node must report the disk error,
@@ -74,9 +70,9 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
 ///
 /// # Errors
 /// Fails if any of these expectations is not met.
-pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
+pub fn log_on_a_full_disk(setup: Setup) -> Result<usize> {
     let mut cluster = Cluster::start(setup.small_disk(SMALL_DISK_KB))?;
-    let writers = writers(&cluster);
+    let writers = cluster.start_writers();
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let mut version = 0;
     for killed in [false, true] {
@@ -135,7 +131,7 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
         cluster.wait_until_healthy()?;
         ensure!(cluster.cluster_info(0, "cluster_raft_last_write_status")? == "ok");
     }
-    check(&cluster, writers)
+    cluster.verify(writers)
 }
 
 /// Loads a large function library, in order to use up space in the Raft log.

@@ -2,15 +2,16 @@
 //! are lost.
 //!
 //! Each scenario injects a fault into one of the three primaries. Clients on the majority side write with WAIT 1
-//! throughout. [`Outcome`] holds the results.
+//! throughout. Each scenario fails if a write is lost, and returns the number of acknowledged writes.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::load::{PROBES, check, pinned_writer, wait_until_writable, writers};
-use super::{Cluster, Setup, tags};
+use super::client::Routed;
+use super::{Cluster, FAULT_TIMEOUT, Setup, tags};
+use crate::writer::{Ledger, Writer, routed};
 
 /// The scenarios inject their faults into the primary that owns this slot.
 const SLOT: u16 = 8000;
@@ -18,18 +19,6 @@ const SLOT: u16 = 8000;
 const MINORITY_CLIENT_SLOT: u16 = 8001;
 /// Number of writes sent to a process while it is frozen. The process reads them when it resumes.
 const QUEUED_WRITES: u64 = 100;
-
-/// The results of a scenario.
-#[derive(Debug)]
-pub struct Outcome {
-    /// Number of writes acknowledged with WAIT 1.
-    pub acked: usize,
-    /// Keys of acknowledged writes that were lost.
-    pub lost: Vec<String>,
-    /// Number of writes that the old primary acknowledged although they were sent after the failover. This must be 0,
-    /// because the new primary never receives such writes.
-    pub late: usize,
-}
 
 /// The direction in which a link fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +33,7 @@ pub enum Cut {
 
 /// Returns the primary that the cluster reports for `slot`.
 fn owner(cluster: &Cluster, slot: u16) -> Result<usize> {
-    let address: SocketAddr = super::load::client(cluster).owner(slot)?;
+    let address: SocketAddr = cluster.client().owner(slot)?;
     let node = cluster.addresses().iter().position(|own| *own == address);
     node.context("it is one of ours")
 }
@@ -54,14 +43,21 @@ fn owner(cluster: &Cluster, slot: u16) -> Result<usize> {
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
-pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
+pub fn cut_off(setup: Setup, cut: Cut) -> Result<usize> {
     let cluster = Cluster::start(setup.on_hosts())?;
     let network = cluster.network()?;
     let old = owner(&cluster, SLOT)?;
-    let writers = writers(&cluster);
-    let stubborn = pinned_writer(&cluster, MINORITY_CLIENT_SLOT, old);
-    writers.iter().try_for_each(|writer| writer.wait_for(20))?;
+    let writers = cluster.start_writers();
     let (mine, his) = (cluster.clients(), cluster.clients() + 1);
+    // This writer stays on the side of the old primary, fetches the slot map only from it, and does not use WAIT.
+    let client = Routed::new(
+        cluster.connect_from(his, FAULT_TIMEOUT),
+        vec![cluster.address(old)],
+        FAULT_TIMEOUT,
+    );
+    let ledger = Ledger::new(&format!("{{{}}}", tags()[usize::from(MINORITY_CLIENT_SLOT)]));
+    let stubborn = Writer::start(ledger, routed(client));
+    writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     for other in (0..cluster.count()).filter(|node| *node != old) {
         if cut != Cut::Deaf {
             network.cut_one_way(old, other);
@@ -72,18 +68,21 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
         network.cut(his, other);
     }
     network.cut(mine, old);
-    wait_until_writable(&cluster, &PROBES)?;
+    cluster.wait_until_writable()?;
     let served = Instant::now();
     // Skip `writers[1]`. Its WAIT cannot succeed, because the new primary's only replica is the isolated node.
     for writer in [&writers[0], &writers[2]] {
         writer.wait_for(20)?;
     }
-    let acked = stubborn.finish();
+    let acks = stubborn.finish()?.acks;
     network.heal_all();
     cluster.wait_until_healthy()?;
-    let late = acked.writes.iter().filter(|write| write.sent > served).count();
-    let (acked, lost) = check(&cluster, writers)?;
-    Ok(Outcome { acked, lost, late })
+    let late = acks.iter().filter(|ack| ack.sent > served).count();
+    ensure!(
+        late == 0,
+        "the old primary acknowledged {late} writes after the failover"
+    );
+    cluster.verify(writers)
 }
 
 /// Freezes a primary until another node takes over its slots. Meanwhile, a client sends writes to the frozen primary,
@@ -92,10 +91,10 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
-pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
+pub fn freeze_primary(setup: Setup) -> Result<usize> {
     let mut cluster = Cluster::start(setup)?;
     let old = owner(&cluster, SLOT)?;
-    let writers = writers(&cluster);
+    let writers = cluster.start_writers();
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let tag = &tags()[usize::from(MINORITY_CLIENT_SLOT)];
     let mut local_client = cluster.connect(old)?;
@@ -103,7 +102,7 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     let first = local_client.call(&["SET", &format!("{{{tag}}}first"), "1"])?;
     ensure!(first.text() == Some("OK"), "{first:?}");
     cluster.stop(old)?;
-    wait_until_writable(&cluster, &PROBES)?;
+    cluster.wait_until_writable()?;
     for number in 0..QUEUED_WRITES {
         local_client.send(&["SET", &format!("{{{tag}}}{number}"), "1"])?;
     }
@@ -119,19 +118,22 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     }
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     cluster.wait_until_healthy()?;
-    let (acked, lost) = check(&cluster, writers)?;
-    Ok(Outcome { acked, lost, late })
+    ensure!(
+        late == 0,
+        "the old primary acknowledged {late} writes after the failover"
+    );
+    cluster.verify(writers)
 }
 
 /// Delays every packet between the nodes, and checks that this causes no failover.
 ///
 /// # Errors
 /// Fails if a role changes or writes stall.
-pub fn slow_links(setup: Setup, delay: Duration) -> Result<Outcome> {
+pub fn slow_links(setup: Setup, delay: Duration) -> Result<usize> {
     let cluster = Cluster::start(setup.on_hosts())?;
     let network = cluster.network()?;
     let before = cluster.primaries();
-    let writers = writers(&cluster);
+    let writers = cluster.start_writers();
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     (0..cluster.count()).for_each(|node| network.slow(node, delay));
     writers.iter().try_for_each(|writer| writer.wait_for(50))?;
@@ -143,6 +145,5 @@ pub fn slow_links(setup: Setup, delay: Duration) -> Result<Outcome> {
         "primaries were {before:?} and are {after:?}\n{}",
         cluster.logs()
     );
-    let (acked, lost) = check(&cluster, writers)?;
-    Ok(Outcome { acked, lost, late: 0 })
+    cluster.verify(writers)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use holdfast_tests::ask::number;
-use holdfast_tests::cluster::{Cluster, Setup, load};
+use holdfast_tests::cluster::{Cluster, FAULT_TIMEOUT, Setup};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Server;
 use holdfast_tests::slots::Nodes;
@@ -69,7 +69,11 @@ fn changes_through_any_primary_apply_to_all() -> Result<()> {
     }
     assert_eq!(ask(&cluster, 5, "FT.SEARCH idx * LIMIT 0 0")?, count(0));
     fill(&cluster)?;
-    routed(&cluster, &mut load::client(&cluster), &words("HSET b:1 t sofa"))?;
+    routed(
+        &cluster,
+        &mut cluster.client_with_timeout(FAULT_TIMEOUT),
+        &words("HSET b:1 t sofa"),
+    )?;
     expect_ok(&cluster, primaries[0], "FT.DROPINDEX idx DD")?;
     assert_eq!(keys(&cluster)?, Some(1));
     for node in nodes {
@@ -165,7 +169,7 @@ fn at_once(cluster: &Cluster, command: impl Fn(usize) -> String) -> Result<Vec<R
 }
 
 fn fill(cluster: &Cluster) -> Result<()> {
-    let mut client = load::client(cluster);
+    let mut client = cluster.client_with_timeout(FAULT_TIMEOUT);
     (0..KEYS).try_for_each(|n| routed(cluster, &mut client, &words(&format!("HSET a:{n} t sofa"))).map(drop))
 }
 

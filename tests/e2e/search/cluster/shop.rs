@@ -3,10 +3,9 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::client::Routed;
-use holdfast_tests::cluster::{Cluster, load};
+use holdfast_tests::cluster::{Cluster, FAULT_TIMEOUT, slot_of};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Server;
-use holdfast_tests::slots::key_slot;
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use holdfast_tests::words::split;
 
@@ -51,7 +50,7 @@ pub struct Shop {
 impl Shop {
     /// Creates the indexes and the keys, in the cluster and on a new standalone server.
     pub fn open(cluster: &Cluster) -> Result<Self> {
-        assert_eq!(key_slot(CROWDED_TAG.as_bytes()), CROWDED_SLOT);
+        assert_eq!(slot_of(CROWDED_TAG.as_bytes()), CROWDED_SLOT);
         let server = Server::subject()?;
         let mut shop = Self {
             client: server.connect()?,
@@ -89,7 +88,7 @@ impl Shop {
         }
         let seen = words(&format!("BF.MEXISTS seen{CROWDED_TAG} lamp sofa table"));
         assert_eq!(
-            routed(cluster, &mut load::client(cluster), &seen)?,
+            routed(cluster, &mut cluster.client_with_timeout(FAULT_TIMEOUT), &seen)?,
             self.client.call(&seen)?
         );
         Ok(())
@@ -169,7 +168,7 @@ impl Shop {
     }
 
     fn write(&mut self, cluster: &Cluster, commands: impl Iterator<Item = Vec<Vec<u8>>>) -> Result<()> {
-        let mut client = load::client(cluster);
+        let mut client = cluster.client_with_timeout(FAULT_TIMEOUT);
         for command in commands {
             let expected = self.client.call(&command)?;
             ensure!(!expected.is_error(), "{expected:?}");
@@ -195,7 +194,7 @@ pub fn expect_ok(cluster: &Cluster, node: usize, line: &str) -> Result<()> {
 pub fn routed(cluster: &Cluster, client: &mut Routed, command: &[Vec<u8>]) -> Result<Reply> {
     let call = || {
         Ok(client
-            .call(key_slot(&command[1]), command)
+            .call(slot_of(&command[1]), command)
             .ok()
             .filter(|reply| !reply.is_error()))
     };
@@ -210,7 +209,7 @@ pub fn keys(cluster: &Cluster) -> Result<Option<i64>> {
 
 /// Returns the node that owns a slot.
 pub fn owner(cluster: &Cluster, slot: u16) -> Result<usize> {
-    let address = load::client(cluster).owner(slot)?;
+    let address = cluster.client_with_timeout(FAULT_TIMEOUT).owner(slot)?;
     let node = cluster.addresses().into_iter().position(|other| other == address);
     node.context("the owner is a node")
 }
