@@ -8,7 +8,6 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 const QUERIES: [&str; 5] = [
@@ -162,8 +161,8 @@ fn rules_lose_nothing_beside_other_writers_and_slow_readers() -> Result<()> {
 
 #[test]
 fn every_node_answers_for_the_cluster_before_and_after_a_slot_migration() -> Result<()> {
-    let (nodes, single) = (Nodes::start(2, &[])?, Server::subject()?);
-    let (reference, first) = (&mut single.connect()?, &mut nodes.nodes[0].connect()?);
+    let (nodes, single) = (Cluster::one_owner(2, &[])?, Server::subject()?);
+    let (reference, first) = (&mut single.connect()?, &mut nodes[0].connect()?);
     for number in 0..8 {
         let lines = writes(&format!("{{{number}}}"), number % 3);
         run(reference, &lines)?;
@@ -172,12 +171,12 @@ fn every_node_answers_for_the_cluster_before_and_after_a_slot_migration() -> Res
     let expected = answers(reference)?;
     for (from, to) in [(0, 8191), (8192, 16383)] {
         let migration = nodes.migrate(0, 1, from, to)?;
-        assert_eq!(nodes.wait_for_end(0, &migration)?, "success");
-        for node in &nodes.nodes {
+        assert_eq!(nodes.wait_for_migration(0, &migration)?, "success");
+        for node in nodes.iter() {
             assert_eq!(answers(&mut node.connect()?)?, expected);
         }
     }
-    let second = &mut nodes.nodes[1].connect()?;
+    let second = &mut nodes[1].connect()?;
     assert_eq!(digest(second)?, digest(reference)?);
     run(second, ["TS.ADD {0} 1000 1"])?;
     run(reference, ["TS.ADD {0} 1000 1"])?;
@@ -209,10 +208,10 @@ fn the_standalone_port_reaches_all_shards() -> Result<()> {
 #[test]
 fn time_series_need_feature_level_2() -> Result<()> {
     let (nodes, single) = (
-        Nodes::start(1, &[("cluster-feature-level", "1")])?,
+        Cluster::one_owner(1, &[("cluster-feature-level", "1")])?,
         Server::subject()?,
     );
-    let (source, client) = (&mut single.connect()?, &mut nodes.nodes[0].connect()?);
+    let (source, client) = (&mut single.connect()?, &mut nodes[0].connect()?);
     run(source, ["TS.ADD a 1 1"])?;
     let payload = source.command("DUMP a")?;
     let restore = [b"RESTORE", &b"a"[..], b"0", payload.bytes().unwrap_or_default()];
@@ -227,12 +226,12 @@ fn time_series_need_feature_level_2() -> Result<()> {
 
 #[test]
 fn a_refusal_does_not_depend_on_the_samples_of_a_forbidden_key() -> Result<()> {
-    let (nodes, single) = (Nodes::start(2, &[])?, Server::subject()?);
-    assert_eq!(nodes.wait_for_end(0, &nodes.migrate(0, 1, 0, 0)?)?, "success");
-    for (owner, asked) in [
-        (&single, &single),
-        (nodes.nodes[0].server()?, nodes.nodes[1].server()?),
-    ] {
+    let (nodes, single) = (Cluster::one_owner(2, &[])?, Server::subject()?);
+    assert_eq!(
+        nodes.wait_for_migration(0, &nodes.migrate(0, 1, 0, 0)?)?,
+        "success"
+    );
+    for (owner, asked) in [(&single, &single), (nodes[0].server()?, nodes[1].server()?)] {
         let (owner, client) = (&mut owner.connect()?, &mut asked.connect()?);
         run(
             owner,

@@ -5,6 +5,9 @@
 //! cluster.rs    starts, kills and queries nodes; restarts them at the same or a new address
 //! setup.rs      the description of a cluster
 //! formation.rs  gives the nodes their roles
+//! presets.rs    the small clusters that many tests start
+//! queries.rs    questions to single nodes, with long timeouts
+//! migration.rs  atomic slot migrations
 //! machines.rs   faults of the nodes' processes and disks
 //! redis_cli.rs  runs redis-cli, which forms the cluster
 //! client.rs     a client that caches the slot map and follows redirections
@@ -24,7 +27,7 @@ use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use crate::ask::info;
-use crate::client::Client;
+use crate::client::{Client, REPLY_TIMEOUT};
 use crate::clocks::WallClock;
 use crate::faults::SmallDisk;
 use crate::namespaces::{Host, Network};
@@ -36,15 +39,19 @@ use crate::wait::wait_until;
 pub mod client;
 mod formation;
 pub(crate) mod machines;
+pub mod migration;
 pub mod moved;
 pub mod odd;
 pub mod partitions;
+mod presets;
+mod queries;
 mod redis_cli;
 mod setup;
 pub(crate) mod timeline;
 pub mod torture;
 mod traffic;
 
+pub use queries::have_settled;
 pub use redis_cli::{redis_cli, run_redis_cli};
 pub use setup::{Formation, Setup};
 pub use traffic::FAULT_TIMEOUT;
@@ -81,11 +88,14 @@ pub struct NodeLocation {
 }
 
 /// A node, whose address and directory survive restarts.
-struct Node {
+pub struct Node {
     /// The server's start options, except for its address and ports.
     options: Options,
     place: NodeLocation,
     address: SocketAddr,
+    dir: PathBuf,
+    /// Opens connections from the node's host, with the password of its last start.
+    connect: Connect,
     id: String,
     server: Option<Server>,
     stopped: bool,
@@ -146,13 +156,26 @@ impl Cluster {
     /// # Errors
     /// Fails if a program is missing or a command is refused. The error includes the logs.
     pub fn start_without_waiting(setup: Setup) -> Result<Cluster> {
+        let mut cluster = Cluster::without_nodes(setup)?;
+        for _ in 0..cluster.setup.node_count() {
+            cluster.add_node(&[])?;
+        }
+        cluster.form().with_context(|| cluster.logs())?;
+        Ok(cluster)
+    }
+
+    /// Prepares the hosts and ports, but starts no node. The caller starts each with [`Cluster::add_node`].
+    ///
+    /// # Errors
+    /// Fails if a program is missing.
+    pub fn without_nodes(setup: Setup) -> Result<Cluster> {
         let count = setup.node_count();
         let network = match setup.hosts {
             true => Some(Arc::new(Network::new(count + setup.free_hosts + 2)?)),
             false => None,
         };
         let clocks = setup.clocks.iter().map(|ahead| WallClock::new(*ahead));
-        let mut cluster = Cluster {
+        let cluster = Cluster {
             clocks: clocks.collect::<Result<_>>()?,
             disk: setup.small_disk.map(SmallDisk::new).transpose()?,
             first_places: (0..count)
@@ -166,10 +189,6 @@ impl Cluster {
         if cluster.setup.tls {
             write_certificate(&cluster.certificate(), ECDSA_P256)?;
         }
-        for _ in 0..count {
-            cluster.add_node(&[])?;
-        }
-        cluster.form().with_context(|| cluster.logs())?;
         Ok(cluster)
     }
 
@@ -179,6 +198,12 @@ impl Cluster {
     /// # Errors
     /// Fails if the node does not start, or no host is free.
     pub fn add_node(&mut self, directives: &[(&str, &str)]) -> Result<usize> {
+        let node = self.start_new_node(directives)?;
+        self.update_id(node)?;
+        Ok(node)
+    }
+
+    fn start_new_node(&mut self, directives: &[(&str, &str)]) -> Result<usize> {
         let node = self.count();
         ensure!(!self.setup.hosts || node < self.clients(), "no host is free");
         let place = match self.first_places.get(node) {
@@ -190,6 +215,8 @@ impl Cluster {
             options: self.options(node)?,
             place,
             address: self.address_at(place),
+            dir: self.data_dir(node),
+            connect: self.connect_from(place.host, REPLY_TIMEOUT),
             id: String::new(),
             server: None,
             stopped: false,
@@ -198,7 +225,6 @@ impl Cluster {
             self.set_at_next_start(node, name, value);
         }
         self.restart_node(node)?;
-        self.update_id(node)?;
         Ok(node)
     }
 
@@ -272,7 +298,7 @@ impl Cluster {
     pub fn connect_standalone(&self, node: usize) -> Result<Client> {
         let mut client =
             self.connect_from(self.clients(), NODE_QUERY_TIMEOUT)(self.standalone_address(node))?;
-        client.set_timeout(crate::client::REPLY_TIMEOUT);
+        client.set_timeout(REPLY_TIMEOUT);
         Ok(client)
     }
 
@@ -426,7 +452,7 @@ impl Cluster {
                 client.set_timeout(wait);
                 // A server that has lost its password refuses AUTH, and the tests of that must still reach it.
                 client.call(&["AUTH", password])?;
-                client.set_timeout(crate::client::REPLY_TIMEOUT);
+                client.set_timeout(REPLY_TIMEOUT);
             }
             Ok(client)
         })
@@ -522,7 +548,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the node was killed.
     pub fn server(&self, node: usize) -> Result<&Server> {
-        self.nodes[node].server.as_ref().context("the node was killed")
+        self.nodes[node].server()
     }
 
     /// Returns `true` unless the test has killed the node.
@@ -580,6 +606,7 @@ impl Cluster {
     pub fn start_at(&mut self, node: usize, place: NodeLocation) -> Result<()> {
         ensure!(self.nodes[node].server.is_none(), "node {node} runs");
         let server = self.launch(place, &self.nodes[node].options)?;
+        self.nodes[node].connect = self.connect_from(place.host, REPLY_TIMEOUT);
         let node = &mut self.nodes[node];
         (node.place, node.address, node.server) = (place, server.address(), Some(server));
         Ok(())
@@ -631,8 +658,10 @@ impl Cluster {
                 // Initially, only the node that created the cluster is a Raft voter. Wait until all voters have been
                 // added, because until then the loss of one voter could stop the cluster.
                 let voters = self.cluster_info(node, "cluster_raft_voters")?;
-                let wanted = (self.count().min(MAX_VOTERS) - 1) / 2 * 2 + 1;
-                if voters != wanted.to_string() {
+                let seats = |candidates: usize| (candidates.min(MAX_VOTERS) - 1) / 2 * 2 + 1;
+                // A spare votes only to make three voters, unless it is a witness or has got data.
+                let fewest = seats((self.count() - self.setup.spares).max(self.count().min(3)));
+                if !(fewest..=seats(self.count())).contains(&voters.parse()?) {
                     return Ok(Some(format!("node {node} knows {voters} voters")));
                 }
             }

@@ -8,7 +8,7 @@
 //! - [`machine_lock`]: locks between test processes
 //! - [`writer`]: a client that checks that its acknowledged writes are applied exactly once
 //! - [`failover`]: two servers that swap roles under load
-//! - [`cluster`]: clusters whose nodes are killed, frozen and partitioned under write load
+//! - [`cluster`]: the launcher of all clusters, with their clients, slot migrations and faults
 //! - [`faults`]: full or failing disks
 //! - [`history`]: checking the results that concurrent clients saw
 //! - [`clocks`]: skewed wall clocks
@@ -17,10 +17,10 @@
 //! - [`page`]: running the commands in documentation pages
 //! - [`rdb_file`]: hand-built RDB files of any Redis version
 //! - [`torture`]: killing servers under load
+//! - [`relay`]: TCP connections that a test can cut
 //! - [`replication`]: primaries, replicas and a misbehaving fake primary
 //! - [`resync`]: repeated replica disconnects
 //! - [`sentinel`]: repeated failovers with real sentinels
-//! - [`slots`]: slot migration between cluster nodes
 //! - [`transcript`]: `> SET k v` / `+OK` files, run against subject and oracle
 //! - [`facts`]: comparing servers key by key
 //! - [`differential`]: random command streams with every reply compared
@@ -42,18 +42,17 @@ pub mod history;
 pub mod large_commands;
 pub mod machine_lock;
 pub mod namespaces;
-pub mod nodes;
 pub mod oracles;
 pub mod page;
 pub mod ports;
 pub mod power;
 pub mod rdb_file;
+pub mod relay;
 pub mod replication;
 pub mod reply;
 pub mod resync;
 pub mod sentinel;
 pub mod server;
-pub mod slots;
 pub mod tls;
 pub mod torture;
 pub mod transcript;

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::client::{Redirections, Routed, TRANSIENT_ERRORS};
-use holdfast_tests::cluster::slot_of;
+use holdfast_tests::cluster::migration::fields;
+use holdfast_tests::cluster::{Cluster, slot_of};
+use holdfast_tests::relay::Relay;
 use holdfast_tests::reply::Reply;
-use holdfast_tests::slots::relay::Relay;
-use holdfast_tests::slots::{Nodes, fields};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::writer::{Ledger, UNTHROTTLED, Writer, routed};
 use holdfast_tests::{datasets, facts};
@@ -19,15 +19,12 @@ use nix::sys::signal::Signal;
 
 const SLOW: (&str, &str) = ("cluster-slot-migration-max-rate", "500kb");
 
-fn set_rate(nodes: &Nodes, node: usize, rate: &str) -> Result<()> {
-    let mut client = nodes.nodes[node].connect()?;
-    let reply = client.call(&["CONFIG", "SET", SLOW.0, rate])?;
-    ensure!(reply.text() == Some("OK"), "{reply:?}");
-    Ok(())
+fn set_rate(nodes: &Cluster, node: usize, rate: &str) -> Result<()> {
+    nodes[node].ok(&format!("CONFIG SET {} {rate}", SLOW.0))
 }
 
 /// Writes the given number of 1 kB keys.
-fn fill(nodes: &Nodes, keys: usize) -> Result<()> {
+fn fill(nodes: &Cluster, keys: usize) -> Result<()> {
     let mut client = nodes.client();
     let value = "v".repeat(1000);
     for i in 0..keys {
@@ -44,7 +41,7 @@ struct Load {
 
 impl Load {
     /// Starts the clients, and waits until each has written all its pairs.
-    fn start(nodes: &Nodes, clients: usize, pairs: usize) -> Result<Load> {
+    fn start(nodes: &Cluster, clients: usize, pairs: usize) -> Result<Load> {
         let redirections = Arc::default();
         let start = |number| {
             let ledger = Ledger::new(&format!("w{number}:")).reusing(pairs).in_pairs();
@@ -67,17 +64,12 @@ impl Load {
     }
 
     /// Stops the clients, and checks their keys. Returns the number of writes with an unknown outcome.
-    fn verify(self, nodes: &Nodes) -> Result<usize> {
+    fn verify(self, nodes: &Cluster) -> Result<usize> {
         let mut unknown = 0;
         for writer in self.writers {
             let written = writer.finish()?;
             written.ensure_errors_among(&TRANSIENT_ERRORS)?;
-            ensure!(
-                written
-                    .ledger
-                    .verify(|reads| nodes.client().run_each(reads))?
-                    .is_empty()
-            );
+            nodes.verify_ledger(&written.ledger)?;
             unknown += written.ledger.unknown();
         }
         let asked = self.redirections.asked.load(Ordering::Relaxed);
@@ -94,8 +86,8 @@ fn size(client: &mut Client) -> Result<i64> {
 }
 
 /// Waits until the number of keys that the target has imported reaches `least`.
-fn wait_for_some(nodes: &Nodes, target: usize, least: i64) -> Result<()> {
-    let mut client = nodes.nodes[target].connect()?;
+fn wait_for_some(nodes: &Cluster, target: usize, least: i64) -> Result<()> {
+    let mut client = nodes[target].connect()?;
     wait_until("some keys have come", || Ok(raw_size(&mut client)? >= least))
 }
 
@@ -111,22 +103,23 @@ fn raw_size(client: &mut Client) -> Result<i64> {
 #[test]
 #[ignore = "slow"]
 fn slots_migrate_under_load_without_losing_writes() -> Result<()> {
-    let mut nodes = Nodes::start(2, &[])?;
-    let replica = nodes.add(&[], &[])?;
-    nodes.replicate(replica, 1)?;
+    let mut nodes = Cluster::one_owner(2, &[])?;
+    let replica = nodes.add_node(&[])?;
+    nodes.join(replica)?;
+    nodes.replicate_and_wait(replica, 1)?;
     fill(&nodes, 3000)?;
     set_rate(&nodes, 0, "1mb")?;
     let load = Load::start(&nodes, 3, 60)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     load.wait_for(100)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
     load.wait_for(100)?;
     assert!(load.redirections.moved.load(Ordering::Relaxed) > 0);
     assert_eq!(load.verify(&nodes)?, 0, "writes with an unknown outcome");
     nodes.wait_until_empty(0)?;
     // The imported keys are in the target's log and on its replica.
-    holdfast_tests::replication::wait_for_sync(nodes.nodes[1].server()?, nodes.nodes[replica].server()?)?;
-    let mut client = nodes.nodes[replica].connect()?;
+    holdfast_tests::replication::wait_for_sync(nodes[1].server()?, nodes[replica].server()?)?;
+    let mut client = nodes[replica].connect()?;
     assert_eq!(size(&mut client)?, 3000 + 3 * 60 * 2);
     // The target also reports the migration.
     let row = nodes.migration(1, &name)?.context("the target knows of it")?;
@@ -137,15 +130,15 @@ fn slots_migrate_under_load_without_losing_writes() -> Result<()> {
     assert_eq!(row["slot_ranges"], "0-16383");
     // Migrating back works too.
     let name = nodes.migrate(1, 0, 100, 16000)?;
-    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(1, &name)?, "success");
     Ok(())
 }
 
 #[test]
 #[ignore = "slow"]
 fn every_type_arrives_as_it_was() -> Result<()> {
-    let nodes = Nodes::start(2, &[("cluster-databases", "16")])?;
-    let mut client = nodes.nodes[0].connect()?;
+    let nodes = Cluster::one_owner(2, &[("cluster-databases", "16")])?;
+    let mut client = nodes[0].connect()?;
     for command in datasets::every_encoding() {
         let reply = client.call(&command)?;
         let crosses = matches!(&reply, Reply::Error(text) if text.starts_with(b"CROSSSLOT"));
@@ -169,15 +162,15 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     for _ in 0..3 {
         client.call(&["XADD", "long", "*", "field", &big[..1 << 19]])?;
     }
-    let mut target = nodes.nodes[1].connect()?;
+    let mut target = nodes[1].connect()?;
     for limit in ["proto-max-bulk-len", "client-query-buffer-limit"] {
         let reply = target.call(&["CONFIG", "SET", limit, "1mb"])?;
         ensure!(reply.text() == Some("OK"), "{reply:?}");
     }
     let before = facts::of(&mut client, 16, facts::Clock::Replayed)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(1, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
     // Compare digests and ignore encodings, because the encodings may differ. For example, a collection that has shrunk
     // keeps its large encoding on the source, but may get a compact one on the target.
@@ -188,7 +181,7 @@ fn every_type_arrives_as_it_was() -> Result<()> {
 
 #[test]
 fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
-    let nodes = Nodes::start(2, &[SLOW])?;
+    let nodes = Cluster::one_owner(2, &[SLOW])?;
     fill(&nodes, 1500)?;
     let mut client = nodes.client();
     for i in 0..200 {
@@ -211,13 +204,13 @@ fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
         Ok(there)
     };
     let before = kept(&mut client)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
     assert_eq!(
         kept(&mut client)?,
         before,
         "no key has gone, and none has come back"
     );
-    let mut target = nodes.nodes[1].connect()?;
+    let mut target = nodes[1].connect()?;
     let wanted = 1500 + before.len() as i64;
     wait_until("keys whose time is over are gone", || {
         Ok(size(&mut target)? == wanted)
@@ -225,7 +218,7 @@ fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
 }
 
 /// Runs a full CLUSTERSCAN, which must return every key that exists throughout the scan.
-fn scan_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
+fn scan_cluster(nodes: &Cluster) -> Result<BTreeSet<String>> {
     let mut client = nodes.client();
     let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
     loop {
@@ -246,9 +239,10 @@ fn scan_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
 #[test]
 #[ignore = "slow"]
 fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
-    let mut nodes = Nodes::start(3, &[SLOW])?;
-    let replica = nodes.add(&[SLOW], &[])?;
-    nodes.replicate(replica, 1)?;
+    let mut nodes = Cluster::one_owner(3, &[SLOW])?;
+    let replica = nodes.add_node(&[])?;
+    nodes.join(replica)?;
+    nodes.replicate_and_wait(replica, 1)?;
     fill(&nodes, 3000)?;
     let all: BTreeSet<String> = (0..3000).map(|i| format!("fill:{i}")).collect();
     let mut walks = 0;
@@ -262,9 +256,9 @@ fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
     }
     ensure!(walks > 1, "{walks} walks while slots travelled");
     wait_until("the replica may be promoted", || {
-        Ok(nodes.nodes[1].connect()?.command("WAIT 1 1000")? == Reply::Integer(1))
+        Ok(nodes[1].connect()?.command("WAIT 1 1000")? == Reply::Integer(1))
     })?;
-    nodes.nodes[1].kill();
+    nodes.kill(1);
     // Scan twice: the first scan has to wait for the failover, and the second runs entirely after it.
     for _ in 0..2 {
         ensure!(
@@ -277,9 +271,9 @@ fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
 
 #[test]
 fn migration_to_a_full_target_fails_before_its_clients_do() -> Result<()> {
-    let nodes = Nodes::start(2, &[])?;
-    let mut source = nodes.nodes[0].connect()?;
-    let mut target = nodes.nodes[1].connect()?;
+    let nodes = Cluster::one_owner(2, &[])?;
+    let mut source = nodes[0].connect()?;
+    let mut target = nodes[1].connect()?;
     let value = "v".repeat(100_000);
     for i in 0..300 {
         source.call(&["SET", &format!("fill:{i}"), &value])?;
@@ -287,7 +281,7 @@ fn migration_to_a_full_target_fails_before_its_clients_do() -> Result<()> {
     let maxmemory = holdfast_tests::ask::number(&mut target, "memory", "used_memory")? + (15 << 20);
     target.command(&format!("CONFIG SET maxmemory {maxmemory}"))?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "failed");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "failed");
     let status = source.command("CLUSTER GETSLOTMIGRATIONS")?.lines().join(" ");
     assert!(
         status.contains("95 % of 'maxmemory'. Raise maxmemory"),
@@ -301,25 +295,16 @@ fn migration_to_a_full_target_fails_before_its_clients_do() -> Result<()> {
 #[test]
 fn keys_do_not_move_from_two_copies_to_one() -> Result<()> {
     let (source, target, source_replica, target_replica) = (0, 1, 2, 3);
-    let mut nodes = Nodes::start(
-        4,
-        &[
-            ("repl-diskless-sync-delay", "0"),
-            ("cluster-failover-time", "3000"),
-        ],
-    )?;
-    let configure = |nodes: &Nodes, name, value| {
+    let mut nodes = Cluster::one_owner(4, &[("cluster-failover-time", "3000")])?;
+    let configure = |nodes: &Cluster, name, value| {
         wait_until(name, || {
-            Ok(nodes.nodes[source]
-                .connect()?
-                .call(&["CONFIG", "SET", name, value])?
-                == Reply::ok())
+            Ok(nodes[source].connect()?.call(&["CONFIG", "SET", name, value])? == Reply::ok())
         })
     };
     configure(&nodes, "replica-lag-max", "600000")?;
     configure(&nodes, "cluster-heal-delay", "1000")?;
-    nodes.replicate(source_replica, source)?;
-    nodes.replicate(target_replica, target)?;
+    nodes.replicate_and_wait(source_replica, source)?;
+    nodes.replicate_and_wait(target_replica, target)?;
     nodes.wait_for_all("both replicas are in sync", |client| {
         let info = client.text(&["CLUSTER", "INFO"])?;
         Ok(info.contains("cluster_in_sync_replicas:1") && info.contains("cluster_raft_voters:3"))
@@ -327,30 +312,26 @@ fn keys_do_not_move_from_two_copies_to_one() -> Result<()> {
     fill(&nodes, 20)?;
 
     // A replica that has shut down also declines promotion, but it is no copy.
-    nodes.nodes[target_replica]
-        .server
-        .take()
-        .context("it runs")?
-        .terminate()?;
+    nodes.terminate(target_replica)?;
     let name = nodes.migrate(source, target, 0, 8000)?;
-    assert_eq!(nodes.wait_for_end(source, &name)?, "failed");
+    assert_eq!(nodes.wait_for_migration(source, &name)?, "failed");
     let row = nodes.migration(source, &name)?.context("it is known")?;
     ensure!(
         row["message"].contains("1 more of its replicas in sync"),
         "{row:?}"
     );
-    assert_eq!(size(&mut nodes.nodes[source].connect()?)?, 20);
+    assert_eq!(size(&mut nodes[source].connect()?)?, 20);
 
     // This time the replica is in sync at the start, and leaves the set during the migration.
     configure(&nodes, "cluster-heal-delay", "600000")?;
-    nodes.nodes[target_replica].restart()?;
-    let mut client = nodes.nodes[target].connect()?;
+    nodes.restart_node(target_replica)?;
+    let mut client = nodes[target].connect()?;
     let mut wait_for_members = |count: usize| {
         let line = format!("cluster_in_sync_replicas:{count}");
         wait_until(&line, || Ok(client.text(&["CLUSTER", "INFO"])?.contains(&line)))
     };
     wait_for_members(1)?;
-    nodes.nodes[target_replica].server()?.signal(Signal::SIGSTOP)?;
+    nodes[target_replica].server()?.signal(Signal::SIGSTOP)?;
     let name = nodes.migrate(source, target, 0, 16383)?;
     wait_for_members(0)?;
     wait_until("the migration waits", || {
@@ -358,18 +339,18 @@ fn keys_do_not_move_from_two_copies_to_one() -> Result<()> {
         ensure!(row["state"] != "success", "{row:?}");
         Ok(row["message"].contains("1 more of its replicas in sync"))
     })?;
-    nodes.nodes[target_replica].server()?.signal(Signal::SIGCONT)?;
-    assert_eq!(nodes.wait_for_end(source, &name)?, "success");
-    let mut replica = nodes.nodes[target_replica].connect()?;
+    nodes[target_replica].server()?.signal(Signal::SIGCONT)?;
+    assert_eq!(nodes.wait_for_migration(source, &name)?, "success");
+    let mut replica = nodes[target_replica].connect()?;
     wait_until("the replica has the keys", || Ok(size(&mut replica)? == 20))
 }
 
 #[test]
 fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
-    let nodes = Nodes::start(2, &[SLOW])?;
+    let nodes = Cluster::one_owner(2, &[SLOW])?;
     fill(&nodes, 3000)?;
-    let mut source = nodes.nodes[0].connect()?;
-    let mut target = nodes.nodes[1].connect()?;
+    let mut source = nodes[0].connect()?;
+    let mut target = nodes[1].connect()?;
     let before = source.text(&["DEBUG", "DIGEST"])?;
     for by in ["CLUSTER CANCELSLOTMIGRATIONS", "CLUSTER MIGRATION CANCEL ALL"] {
         let name = nodes.migrate(0, 1, 0, 16383)?;
@@ -386,28 +367,26 @@ fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
         );
         assert!(matches!(target.command("GET fill:1")?, Reply::Error(text) if text.starts_with(b"MOVED ")));
         source.command(by)?;
-        assert_eq!(nodes.wait_for_end(0, &name)?, "cancelled");
+        assert_eq!(nodes.wait_for_migration(0, &name)?, "cancelled");
         wait_until("nothing is left behind", || Ok(raw_size(&mut target)? == 0))?;
         assert_eq!(source.text(&["DEBUG", "DIGEST"])?, before);
     }
     set_rate(&nodes, 0, "0")?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(1, &name)?, "success");
     assert_eq!(target.text(&["DEBUG", "DIGEST"])?, before);
     Ok(())
 }
 
 #[test]
 fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
-    let mut nodes = Nodes::start(1, &[("cluster-slot-migration-max-rate", "3mb")])?;
+    let mut nodes = Cluster::one_owner(1, &[("cluster-slot-migration-max-rate", "3mb")])?;
     let relay = Relay::start()?;
-    let own = vec![(
-        "cluster-announce-port".to_owned(),
-        relay.address().port().to_string(),
-    )];
     // The new node announces the relay's address as its own, so the other nodes reach it through the relay.
-    let target = nodes.add_behind_relay(&relay, &own)?;
+    let target = nodes.add_node(&[("cluster-announce-port", &relay.address().port().to_string())])?;
+    relay.set_target(nodes.address(target));
+    nodes.join(target)?;
     fill(&nodes, 3000)?;
     let name = nodes.migrate(0, target, 0, 16383)?;
     for _ in 0..3 {
@@ -422,16 +401,12 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
         })?;
     }
     let load = Load::start(&nodes, 2, 20)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
     load.verify(&nodes)?;
-    let rows = fields(
-        &nodes.nodes[0]
-            .connect()?
-            .command("CLUSTER MIGRATION STATUS ALL")?,
-    )?;
+    let rows = fields(&nodes[0].connect()?.command("CLUSTER MIGRATION STATUS ALL")?)?;
     let retries: u64 = rows[0]["retries"].parse()?;
     assert!(retries >= 3, "{rows:?}");
-    let mut client = nodes.nodes[target].connect()?;
+    let mut client = nodes[target].connect()?;
     assert_eq!(size(&mut client)?, 3000 + 2 * 20 * 2);
     Ok(())
 }
@@ -439,18 +414,19 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn target_failover_cancels_the_migration() -> Result<()> {
-    let mut nodes = Nodes::start(3, &[SLOW])?;
-    let replica = nodes.add(&[SLOW], &[])?;
+    let mut nodes = Cluster::one_owner(3, &[SLOW])?;
+    let replica = nodes.add_node(&[])?;
+    nodes.join(replica)?;
     // Give the target some slots, so that killing it counts as a primary failure.
     let name = nodes.migrate(0, 1, 16000, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    nodes.replicate(replica, 1)?;
-    let id = nodes.nodes[replica].id.clone();
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
+    nodes.replicate_and_wait(replica, 1)?;
+    let id = nodes[replica].id().to_owned();
     fill(&nodes, 3000)?;
     nodes.wait_for_all("the replica is in sync", |client| {
         Ok(client.text(&["CLUSTER", "NODES"])?.contains(&id))
     })?;
-    let mut client = nodes.nodes[replica].connect()?;
+    let mut client = nodes[replica].connect()?;
     let before = raw_size(&mut client)?;
     let name = nodes.migrate(0, 1, 0, 8000)?;
     wait_until("keys have come to the target's replica", || {
@@ -458,18 +434,18 @@ fn target_failover_cancels_the_migration() -> Result<()> {
     })?;
     // The replica must be in sync to be promoted.
     wait_until("the replica may be promoted", || {
-        let reply = nodes.nodes[1].connect()?.command("WAIT 1 1000")?;
+        let reply = nodes[1].connect()?.command("WAIT 1 1000")?;
         Ok(reply == Reply::Integer(1))
     })?;
-    nodes.nodes[1].kill();
-    let end = nodes.wait_for_end(0, &name)?;
+    nodes.kill(1);
+    let end = nodes.wait_for_migration(0, &name)?;
     if end == "failed" {
         // The new primary keeps none of the partially imported keys.
         wait_until("nothing is left behind", || Ok(raw_size(&mut client)? <= before))
-            .with_context(|| nodes.nodes[replica].server().map_or(String::new(), |s| s.log()))?;
+            .with_context(|| nodes[replica].log())?;
         let name = nodes.migrate(0, replica, 0, 8000)?;
         set_rate(&nodes, 0, "0")?;
-        assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+        assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
     }
     let mut client = nodes.client();
     for i in 0..3000 {
@@ -485,10 +461,10 @@ fn target_failover_cancels_the_migration() -> Result<()> {
 
 #[test]
 fn flush_restarts_a_migration() -> Result<()> {
-    let nodes = Nodes::start(2, &[SLOW])?;
+    let nodes = Cluster::one_owner(2, &[SLOW])?;
     fill(&nodes, 2000)?;
-    let mut source = nodes.nodes[0].connect()?;
-    let mut target = nodes.nodes[1].connect()?;
+    let mut source = nodes[0].connect()?;
+    let mut target = nodes[1].connect()?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     wait_for_some(&nodes, 1, 50)?;
     ensure!(target.command("FLUSHALL")?.text() == Some("OK"));
@@ -497,8 +473,8 @@ fn flush_restarts_a_migration() -> Result<()> {
         Ok(row["message"].contains("flushed"))
     })?;
     set_rate(&nodes, 0, "0")?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(1, &name)?, "success");
     assert_eq!(size(&mut target)?, 2000);
     // Migrate in the opposite direction, and run FLUSHALL on the sending node during the migration. Both nodes must end
     // up empty.
@@ -507,7 +483,7 @@ fn flush_restarts_a_migration() -> Result<()> {
     wait_for_some(&nodes, 0, 50)?;
     ensure!(target.command("FLUSHALL")?.text() == Some("OK"));
     set_rate(&nodes, 1, "0")?;
-    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(1, &name)?, "success");
     wait_until("nothing is left", || {
         Ok(raw_size(&mut source)? == 0 && raw_size(&mut target)? == 0)
     })
@@ -515,9 +491,9 @@ fn flush_restarts_a_migration() -> Result<()> {
 
 #[test]
 fn invalid_requests_are_rejected() -> Result<()> {
-    let nodes = Nodes::start(2, &[SLOW])?;
+    let nodes = Cluster::one_owner(2, &[SLOW])?;
     fill(&nodes, 1500)?;
-    let (source, target) = (&nodes.nodes[0], &nodes.nodes[1]);
+    let (source, target) = (&nodes[0], &nodes[1]);
     let mut client = source.connect()?;
     let mut refused = |line: &str, text: &str| -> Result<()> {
         let reply = client.command(line)?;
@@ -525,7 +501,7 @@ fn invalid_requests_are_rejected() -> Result<()> {
         ensure!(fits, "{line}: {reply:?}");
         Ok(())
     };
-    let (me, other) = (&source.id, &target.id);
+    let (me, other) = (source.id(), target.id());
     let nobody = "0".repeat(40);
     refused(
         &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 16384 NODE {other}"),
@@ -600,9 +576,9 @@ fn invalid_requests_are_rejected() -> Result<()> {
         Reply::Integer(0)
     );
     set_rate(&nodes, 0, "0")?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    assert_eq!(nodes.wait_for_end(0, &id)?, "success");
-    assert_eq!(nodes.wait_for_end(1, &id)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &id)?, "success");
+    assert_eq!(nodes.wait_for_migration(1, &id)?, "success");
     let state = fields(&far.call(&["CLUSTER", "MIGRATION", "STATUS", "ID", &id])?)?;
     assert_eq!(state[0]["state"], "completed");
     Ok(())
@@ -610,11 +586,11 @@ fn invalid_requests_are_rejected() -> Result<()> {
 
 #[test]
 fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
-    let nodes = Nodes::start(2, &[("cluster-slot-migration-max-rate", "50kb")])?;
+    let nodes = Cluster::one_owner(2, &[("cluster-slot-migration-max-rate", "50kb")])?;
     fill(&nodes, 100)?;
     let load = Load::start(&nodes, 3, 10)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
     load.verify(&nodes)?;
     Ok(())
 }
@@ -624,7 +600,7 @@ fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
 /// again.
 #[test]
 fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
-    let mut nodes = Nodes::start(3, &[("appendonly", "yes")])?;
+    let mut nodes = Cluster::one_owner(3, &[("appendonly", "yes")])?;
     nodes.wait_for_all("three nodes vote", |client| {
         Ok(client
             .text(&["CLUSTER", "INFO"])?
@@ -634,18 +610,18 @@ fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     nodes.client().run(&["SET", "b", "kept"])?;
     let name = nodes.migrate(0, 1, slot, slot)?;
     // Ask the source first, because the target may not have heard of the migration yet.
-    nodes.wait_for_end(0, &name)?;
-    nodes.wait_for_end(1, &name)?;
+    nodes.wait_for_migration(0, &name)?;
+    nodes.wait_for_migration(1, &name)?;
     for node in [1, 0, 2] {
-        nodes.nodes[node].kill();
+        nodes.kill(node);
     }
-    nodes.nodes[1].restart()?;
+    nodes.restart_node(1)?;
     // Send the BEGIN command again, as the source node might do after a restart.
-    let reply = nodes.nodes[1]
+    let reply = nodes[1]
         .connect()?
         .call(&["CLUSTER", "SYNCSLOTS", "BEGIN", &name])?;
-    nodes.nodes[0].restart()?;
-    nodes.nodes[2].restart()?;
+    nodes.restart_node(0)?;
+    nodes.restart_node(2)?;
     nodes.wait_until_ok()?;
     assert_eq!(nodes.client().run(&["GET", "b"])?.text(), Some("kept"));
     ensure!(reply.is_error(), "{reply:?}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::wait::wait_until;
@@ -43,15 +43,7 @@ fn check_can_commit(nodes: &[Node], value: &str) -> Result<()> {
 
 /// Checks that CLUSTER MEET between the two nodes fails, and returns the error.
 fn meet_fails(first: &Node, other: &Node) -> Result<String> {
-    let address = other.address()?;
-    let words = [
-        "CLUSTER",
-        "MEET",
-        &address.ip().to_string(),
-        &address.port().to_string(),
-        &other.bus_port().to_string(),
-    ];
-    match first.call(&words)? {
+    match first.connect()?.command(&other.meet_command())? {
         Reply::Error(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
         reply => anyhow::bail!("they met: {reply:?}"),
     }
@@ -72,7 +64,7 @@ fn check_disconnected(node: &Node, text: &[u8]) -> Result<()> {
 
 #[test]
 fn bus_rejects_garbage_and_warns_if_unauthenticated() -> Result<()> {
-    let nodes = nodes::start(2, &[])?;
+    let nodes = Cluster::without_slots(2, &[])?;
     wait_for_log(&nodes[0], "accepts unauthenticated peers")?;
     for garbage in [
         &b"GET / HTTP/1.0\r\n\r\n"[..],
@@ -95,22 +87,22 @@ fn bus_rejects_garbage_and_warns_if_unauthenticated() -> Result<()> {
 
 #[test]
 fn another_secret_and_another_cluster_are_refused() -> Result<()> {
-    let ours = nodes::start(2, &[("cluster-bus-secret", "ours")])?;
+    let ours = Cluster::without_slots(2, &[("cluster-bus-secret", "ours")])?;
     ensure!(
         !ours[0].log().contains("accepts unauthenticated peers"),
         "it is not open"
     );
-    let stranger = Node::start(&[("cluster-bus-secret", "theirs")])?;
-    let text = meet_fails(&ours[0], &stranger)?;
+    let stranger = &Cluster::single(&[("cluster-bus-secret", "theirs")])?[0];
+    let text = meet_fails(&ours[0], stranger)?;
     assert!(text.contains("CLUSTER MEET failed"), "{text}");
     wait_for_log(
-        &stranger,
+        stranger,
         "127.0.0.1 was refused because it does not know the secret of this bus",
     )?;
     wait_for_log(&ours[0], "rejected this node")?;
-    assert!(knows(&ours[0], 2)? && knows(&stranger, 1)?);
+    assert!(knows(&ours[0], 2)? && knows(stranger, 1)?);
     // These nodes know the secret, but already belong to another cluster.
-    let others = nodes::start(2, &[("cluster-bus-secret", "ours")])?;
+    let others = Cluster::without_slots(2, &[("cluster-bus-secret", "ours")])?;
     let text = meet_fails(&ours[0], &others[0])?;
     assert!(text.contains("belong to clusters of several nodes"), "{text}");
     assert!(knows(&ours[0], 2)? && knows(&others[1], 2)?);
@@ -125,16 +117,6 @@ fn log_in(node: &Node, login: &str) -> Result<Client> {
         "{login}"
     );
     Ok(client)
-}
-
-/// Sends CLUSTER MEET and returns `true` if it succeeds.
-fn meets(client: &mut Client, other: &Node) -> Result<bool> {
-    let line = format!(
-        "CLUSTER MEET 127.0.0.1 {} {}",
-        other.address()?.port(),
-        other.bus_port()
-    );
-    Ok(client.command(&line)? == Reply::ok())
 }
 
 /// Checks that `stranger` and `node` refuse each other, by starting a CLUSTER MEET on each. Does not wait for the
@@ -182,13 +164,20 @@ fn every_kind_of_password_closes_the_bus() -> Result<()> {
         (("include", &*inline), "admin pw"),
         (("include", &*restricted), "admin pw"),
     ] {
-        let (node, friend) = (Node::start(&[directive])?, Node::start(&[directive])?);
+        let (node, friend) = (
+            &Cluster::single(&[directive])?[0],
+            &Cluster::single(&[directive])?[0],
+        );
         // The stranger knows the password of an application.
-        let stranger = Node::start(&[("requirepass", "app")])?;
-        check_kept_apart(&node, login, &stranger, "app")?;
-        drop(stranger);
-        let node = Node::start(&[directive])?;
-        ensure!(meets(&mut log_in(&node, login)?, &friend)?, "{directive:?}");
+        check_kept_apart(
+            node,
+            login,
+            &Cluster::single(&[("requirepass", "app")])?[0],
+            "app",
+        )?;
+        let node = &Cluster::single(&[directive])?[0];
+        let reply = log_in(node, login)?.command(&friend.meet_command())?;
+        ensure!(reply == Reply::ok(), "{directive:?}: {reply:?}");
     }
     Ok(())
 }
@@ -210,18 +199,18 @@ fn check_connected(nodes: &[(&Node, &str)], user: &str) -> Result<()> {
 
 #[test]
 fn members_stay_connected_while_passwords_change() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
+    let mut nodes = Cluster::without_slots(3, &[])?;
     for value in ["AK", "AE"] {
         check_can_commit(&nodes, value)?;
     }
-    nodes[2].end()?;
+    nodes.terminate(2)?;
     ensure!(nodes[0].text(&["CONFIG", "SET", "requirepass", "new"])? == "OK");
-    check_kept_apart(&nodes[0], "new", &Node::start(&[])?, "default any")?;
+    check_kept_apart(&nodes[0], "new", &Cluster::single(&[])?[0], "default any")?;
     // No two nodes have the same password, and one was offline. The restarts end all existing connections.
-    nodes[1].end()?;
-    for (node, password) in nodes[1..].iter_mut().zip(["other", "old"]) {
-        node.set("requirepass", password);
-        node.restart()?;
+    nodes.terminate(1)?;
+    for (node, password) in [(1, "other"), (2, "old")] {
+        nodes.set_at_next_start(node, "requirepass", password);
+        nodes.restart_on_new_port(node)?;
     }
     check_connected(
         &[(&nodes[0], "new"), (&nodes[1], "other"), (&nodes[2], "old")],
@@ -231,12 +220,12 @@ fn members_stay_connected_while_passwords_change() -> Result<()> {
 
 #[test]
 fn removed_node_loses_access() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
+    let mut nodes = Cluster::without_slots(3, &[])?;
     for value in ["AK", "AE"] {
         check_can_commit(&nodes, value)?;
     }
     let id = nodes[2].text(&["CLUSTER", "MYID"])?;
-    nodes[2].end()?;
+    nodes.terminate(2)?;
     wait_until("the node is removed", || {
         Ok(nodes[0].call(&["CLUSTER", "FORGET", &id])? == Reply::ok())
     })?;
@@ -247,7 +236,7 @@ fn removed_node_loses_access() -> Result<()> {
         ensure!(node.text(&["CONFIG", "SET", "requirepass", "new"])? == "OK");
     }
     // The removed node still has the member key in its files.
-    nodes[2].restart()?;
+    nodes.restart_on_new_port(2)?;
     wait_for_log(&nodes[2], "it rejected this node")
 }
 
@@ -257,28 +246,28 @@ fn protected_mode_covers_the_bus() -> Result<()> {
     let probe = std::net::UdpSocket::bind("0.0.0.0:0")?;
     probe.connect("192.0.2.1:9")?;
     let ip = probe.local_addr()?.ip().to_string();
-    let node = Node::start(&[("bind", &format!("127.0.0.1 {ip}")), ("protected-mode", "yes")])?;
-    let stranger = Node::start(&[("protected-mode", "no")])?;
+    let node = &Cluster::single(&[("bind", &format!("127.0.0.1 {ip}")), ("protected-mode", "yes")])?[0];
+    let stranger = &Cluster::single(&[("protected-mode", "no")])?[0];
     let mut client = stranger.connect()?;
     client.send(&["CLUSTER", "MEET", &ip, "1", &node.bus_port().to_string()])?;
-    wait_for_log(&node, "this node is in protected mode")?;
-    ensure!(knows(&node, 1)?);
+    wait_for_log(node, "this node is in protected mode")?;
+    ensure!(knows(node, 1)?);
     Ok(())
 }
 
 #[test]
 fn unauthenticated_connections_cannot_starve_peers() -> Result<()> {
     let secret = [("cluster-bus-secret", "ours")];
-    let nodes = nodes::start(2, &secret)?;
+    let nodes = Cluster::without_slots(2, &secret)?;
     let connect = |_| Ok(TcpStream::connect(("127.0.0.1", nodes[0].bus_port()))?);
     // Check that a node can join while the idle connections are still open. Try several times, because on a busy
     // machine those connections may time out first.
     for members in 3..8 {
-        let newcomer = Node::start(&secret)?;
+        let newcomer = &Cluster::single(&secret)?[0];
         // Open more connections than the cluster bus allows.
         let silent = (0..300).map(connect).collect::<Result<Vec<_>>>()?;
-        nodes::meet(&nodes[0], &newcomer)?;
-        wait_until("it is a member", || knows(&newcomer, members))?;
+        nodes[0].meet(newcomer)?;
+        wait_until("it is a member", || knows(newcomer, members))?;
         let is_open = |mut stream: &TcpStream| {
             let read = stream.set_nonblocking(true).and_then(|()| stream.read(&mut [0]));
             read.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
@@ -311,7 +300,7 @@ fn secured<'a>(ca: &'a Path, [certificate, key]: &'a [PathBuf; 2]) -> Vec<(&'sta
 fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
     let (ours, theirs) = (Authority::new()?, Authority::new()?);
     let (own, foreign) = (sign(&ours)?, sign(&theirs)?);
-    let nodes = nodes::start(2, &secured(&ours.path("ca.crt"), &own))?;
+    let nodes = Cluster::without_slots(2, &secured(&ours.path("ca.crt"), &own))?;
     ensure!(
         !nodes[0].log().contains("accepts unauthenticated peers"),
         "it is not open"
@@ -320,11 +309,11 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
     // The peer's certificate is signed by a different CA. Test twice: once with the peer trusting its own CA, and once
     // with it trusting the cluster's CA.
     for trusted in [&theirs, &ours] {
-        let stranger = Node::start(&secured(&trusted.path("ca.crt"), &foreign))?;
-        let text = meet_fails(&stranger, &nodes[0])?;
+        let stranger = &Cluster::single(&secured(&trusted.path("ca.crt"), &foreign))?[0];
+        let text = meet_fails(stranger, &nodes[0])?;
         assert!(text.contains("CLUSTER MEET failed"), "{text}");
-        wait_for_log(&stranger, "Cluster bus: peer 127.0.0.1")?;
-        assert!(knows(&stranger, 1)? && knows(&nodes[0], 2)?);
+        wait_for_log(stranger, "Cluster bus: peer 127.0.0.1")?;
+        assert!(knows(stranger, 1)? && knows(&nodes[0], 2)?);
     }
     // Scenario: a peer connects without TLS.
     let mut stream = TcpStream::connect(("127.0.0.1", nodes[1].bus_port()))?;
@@ -340,8 +329,8 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
 fn stalled_tls_handshake_times_out() -> Result<()> {
     let authority = Authority::new()?;
     let own = sign(&authority)?;
-    let node = Node::start(&secured(&authority.path("ca.crt"), &own))?;
-    check_disconnected(&node, &[0x16])?;
+    let node = &Cluster::single(&secured(&authority.path("ca.crt"), &own))?[0];
+    check_disconnected(node, &[0x16])?;
     // Simulate a hung node whose kernel still accepts connections.
     let hangs = TcpListener::bind("127.0.0.1:0")?;
     let port = hangs.local_addr()?.port().to_string();
@@ -368,7 +357,7 @@ fn recover(node: &Node, words: &[&str]) -> Result<(bool, String)> {
 
 #[test]
 fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
+    let mut nodes = Cluster::without_slots(3, &[])?;
     ensure!(nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])? == "OK");
     wait_until("three nodes vote", || {
         let info = nodes[0].text(&["CLUSTER", "INFO"])?;
@@ -382,8 +371,8 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
         "{text}"
     );
     let other = nodes[1].text(&["CLUSTER", "MYID"])?;
-    nodes[1].kill();
-    nodes[2].kill();
+    nodes.kill(1);
+    nodes.kill(2);
     wait_until("the cluster is down", || {
         let reply = nodes[0].call(&["SET", "a", "2"])?;
         Ok(matches!(reply, Reply::Error(text) if text.starts_with(b"CLUSTERDOWN")))
@@ -397,14 +386,14 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
         Ok(info.contains("cluster_fail_reason:2 of 3 voters are unreachable"))
     })?;
     let id = nodes[0].text(&["CLUSTER", "MYID"])?;
-    nodes[0].end()?;
+    nodes.terminate(0)?;
     // Restart one of the other two voters. The tool must now refuse to recover, because that voter may have newer
     // state.
-    nodes[1].restart()?;
+    nodes.restart_on_new_port(1)?;
     let yes = "--yes-the-others-are-gone";
     let (good, text) = recover(&nodes[0], &[yes])?;
     ensure!(!good, "a majority is there, so it must not: {text}");
-    nodes[1].kill();
+    nodes.kill(1);
     let (good, text) = recover(&nodes[0], &[])?;
     let lost = text.split_once("Nothing has been changed").map(|(_, lost)| lost);
     ensure!(
@@ -416,7 +405,7 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
     ensure!(good && text.contains("Done."), "{text}");
     let (good, text) = recover(&nodes[0], &[yes])?;
     ensure!(good && text.contains("there is nothing to recover"), "{text}");
-    nodes[0].restart()?;
+    nodes.restart_on_new_port(0)?;
     wait_until("it serves", || {
         Ok(nodes[0].call(&["SET", "a", "2"])?.text() == Some("OK"))
     })?;
@@ -426,7 +415,7 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
         "what was agreed on is there"
     );
     // A surviving node rejoins as a follower, using its old files.
-    nodes[1].restart()?;
+    nodes.restart_on_new_port(1)?;
     wait_until("the other follows", || {
         let info = nodes[1].text(&["CLUSTER", "INFO"])?;
         Ok(info.contains(&format!("cluster_raft_leader:{id}")) && knows(&nodes[1], 3)?)
@@ -436,14 +425,14 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
 
 #[test]
 fn refused_seed_join_is_logged() -> Result<()> {
-    let mut nodes = nodes::start(2, &[])?;
+    let mut nodes = Cluster::without_slots(2, &[])?;
     let seed = format!("127.0.0.1:{}", nodes[0].bus_port() - 10_000);
-    nodes[1].set("cluster-seeds", &seed);
-    nodes[1].set("cluster-rejoin-on-restart", "yes");
+    nodes.set_at_next_start(1, "cluster-seeds", &seed);
+    nodes.set_at_next_start(1, "cluster-rejoin-on-restart", "yes");
     // Reset the node without running CLUSTER FORGET on its peer. The peer still lists the node's ID as a member, so it
     // refuses to let the node join again.
     ensure!(nodes[1].text(&["CLUSTER", "RESET", "SOFT"])? == "OK");
-    nodes[1].restart()?;
+    nodes.restart_on_new_port(1)?;
     wait_for_log(&nodes[1], "The name is taken")?;
     assert!(
         nodes[1]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::number;
 use holdfast_tests::client::Client;
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
@@ -62,7 +62,7 @@ fn wait_for_libraries(nodes: &[Node], wanted: &[&str]) -> Result<()> {
 
 #[test]
 fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
+    let mut nodes = Cluster::without_slots(3, &[])?;
     let secret = "a-password-in-plain-text";
     let rule = format!(">{secret}");
     let set = [
@@ -86,7 +86,7 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         .map(|node| node.call(&["ACL", "LIST"]))
         .collect::<Result<_>>()?;
     ensure!(lines.iter().all(|line| *line == lines[0]), "{lines:?}");
-    for node in &nodes {
+    for node in nodes.iter() {
         for file in std::fs::read_dir(node.dir())? {
             let bytes = std::fs::read(file?.path())?;
             let found = bytes
@@ -116,7 +116,7 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
     listener.call(&["SUBSCRIBE", "news"])?;
     let mut own = nodes[0].connect()?;
     own.call(&["AUTH", "ann", secret])?;
-    nodes[2].kill();
+    nodes.kill(2);
     assert_eq!(own.call(&["ACL", "DELUSER", "ann", "nobody"])?, Reply::Integer(1));
     ensure!(own.receive().is_err(), "its reply came before its end");
     listener.set_timeout(Duration::from_secs(30));
@@ -124,7 +124,7 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         listener.receive().is_err(),
         "the user's connections end on all nodes"
     );
-    nodes[2].restart()?;
+    nodes.restart_on_new_port(2)?;
     everywhere(&nodes, &["ACL", "GETUSER", "ann"], Reply::is_null)?;
     assert_eq!(nodes[1].call(&["ACL", "DELUSER", "ann"])?, Reply::Integer(0));
     assert_eq!(
@@ -136,11 +136,11 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
 
 #[test]
 fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
-    for node in &mut nodes {
-        std::fs::write(node.dir().join("users.acl"), "")?;
-        node.set("aclfile", "users.acl");
-        node.restart()?;
+    let mut nodes = Cluster::without_slots(3, &[])?;
+    for node in 0..nodes.count() {
+        std::fs::write(nodes[node].dir().join("users.acl"), "")?;
+        nodes.set_at_next_start(node, "aclfile", "users.acl");
+        nodes.restart_on_new_port(node)?;
     }
     let file = nodes[0].dir().join("users.acl");
     std::fs::write(
@@ -150,13 +150,13 @@ fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
     assert_eq!(nodes[0].text(&["ACL", "LOAD"])?, "OK");
     everywhere(&nodes, &["AUTH", "bob", "x"], |reply| reply.text() == Some("OK"))?;
     // Every node can save its own ACL file and restart from it.
-    for node in &nodes {
+    for node in nodes.iter() {
         assert_eq!(node.text(&["ACL", "SAVE"])?, "OK");
         ensure!(std::fs::read_to_string(node.dir().join("users.acl"))?.contains("user bob on nopass"));
     }
     assert_eq!(nodes[1].call(&["ACL", "DELUSER", "bob"])?, Reply::Integer(1));
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
-    nodes[2].restart()?; // this node's ACL file still lists the user
+    nodes.restart_on_new_port(2)?; // this node's ACL file still lists the user
     // The deleted user may briefly reappear, so poll. The restarted node applies the deletion only after learning that
     // the Raft entry is committed.
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
@@ -165,7 +165,7 @@ fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
     std::fs::write(&file, "user eve on nopass ~* +@all\nuser broken nonsense\n")?;
     let text = error(&nodes[0], &["ACL", "LOAD"])?;
     assert!(text.contains("users.acl:2"), "{text}");
-    for node in &nodes {
+    for node in nodes.iter() {
         ensure!(node.call(&["ACL", "GETUSER", "eve"])?.is_null());
     }
     Ok(())
@@ -173,13 +173,13 @@ fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
 
 #[test]
 fn functions_are_cluster_wide_and_may_be_loaded_on_each_node() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
-    for node in &nodes {
+    let mut nodes = Cluster::without_slots(3, &[])?;
+    for node in nodes.iter() {
         // Send FUNCTION LOAD to every node, as clients written for Redis Cluster do.
         assert_eq!(node.text(&["FUNCTION", "LOAD", CODE])?, "shop");
         wait_for_libraries(&nodes, &["shop"])?;
     }
-    for node in &nodes {
+    for node in nodes.iter() {
         assert_eq!(
             error(node, &["FUNCTION", "LOAD", CODE])?,
             "ERR Library 'shop' already exists"
@@ -205,7 +205,7 @@ fn functions_are_cluster_wide_and_may_be_loaded_on_each_node() -> Result<()> {
     wait_for_libraries(&nodes, &["other", "shop"])?;
     let dump = nodes[0].call(&["FUNCTION", "DUMP"])?;
     let dump = dump.bytes().unwrap_or_default().to_vec();
-    nodes[2].kill();
+    nodes.kill(2);
     for node in &nodes[..2] {
         assert_eq!(node.text(&["FUNCTION", "DELETE", "other"])?, "OK");
         wait_for_libraries(&nodes[..2], &["shop"])?;
@@ -214,7 +214,7 @@ fn functions_are_cluster_wide_and_may_be_loaded_on_each_node() -> Result<()> {
         error(&nodes[1], &["FUNCTION", "DELETE", "other"])?,
         "ERR Library not found"
     );
-    nodes[2].restart()?;
+    nodes.restart_on_new_port(2)?;
     wait_for_libraries(&nodes, &["shop"])?;
     let restore = |node: &Node, policy: &str| -> Result<Reply> {
         let words: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &dump, policy.as_bytes()];
@@ -240,29 +240,28 @@ fn functions_are_cluster_wide_and_may_be_loaded_on_each_node() -> Result<()> {
 #[test]
 fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -> Result<()> {
     // Start with a standalone server that has a library in its snapshot.
-    let mut node = Node::start(&[("cluster-enabled", "no")])?;
-    assert_eq!(node.text(&["FUNCTION", "LOAD", CODE])?, "shop");
-    assert_eq!(node.text(&["SAVE"])?, "OK");
-    node.set("cluster-enabled", "yes");
-    node.restart()?;
-    let other = Node::start(&[])?;
+    let mut nodes = Cluster::single(&[("cluster-enabled", "no")])?;
+    assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", CODE])?, "shop");
+    assert_eq!(nodes[0].text(&["SAVE"])?, "OK");
+    nodes.set_at_next_start(0, "cluster-enabled", "yes");
+    nodes.restart_on_new_port(0)?;
+    nodes.add_node(&[])?;
     // The library must be loaded before CLUSTER MEET. MEET can make either node join the other's cluster, and the
     // library must survive either way.
-    wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
-    let mut nodes = vec![node, other];
+    wait_until("the library is there", || Ok(libraries(&nodes[0])? == ["shop"]))?;
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");
-    nodes::meet(&nodes[0], &nodes[1])?;
+    nodes[0].meet(&nodes[1])?;
     wait_for_libraries(&nodes, &["other", "shop"])?;
     assert_eq!(nodes[1].text(&["FUNCTION", "FLUSH"])?, "OK");
     wait_for_libraries(&nodes, &[])?;
-    nodes[0].restart()?; // this node's snapshot still has the library
+    nodes.restart_on_new_port(0)?; // this node's snapshot still has the library
     wait_for_libraries(&nodes, &[])
 }
 
 #[test]
 fn only_selected_settings_are_cluster_wide() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
-    nodes[2].kill();
+    let mut nodes = Cluster::without_slots(3, &[])?;
+    nodes.kill(2);
     let set = [
         "CONFIG",
         "SET",
@@ -274,7 +273,7 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
         "0",
     ];
     assert_eq!(nodes[0].text(&set)?, "OK");
-    nodes[2].restart()?;
+    nodes.restart_on_new_port(2)?;
     everywhere(&nodes, &["CONFIG", "GET", "notify-keyspace-events"], |reply| {
         reply.lines().iter().any(|line| line.contains("AKE"))
     })?;
@@ -297,7 +296,7 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
         text.starts_with("ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events')"),
         "{text}"
     );
-    for node in &nodes {
+    for node in nodes.iter() {
         let policy = node.call(&["CONFIG", "GET", "maxmemory-policy"])?;
         ensure!(
             policy.lines().iter().any(|line| line.contains("noeviction")),
@@ -305,8 +304,8 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
         );
     }
     // Restart a node with a different value in its own configuration. The cluster-wide value must still apply.
-    nodes[1].set("notify-keyspace-events", "Ex");
-    nodes[1].restart()?;
+    nodes.set_at_next_start(1, "notify-keyspace-events", "Ex");
+    nodes.restart_on_new_port(1)?;
     everywhere(&nodes, &["CONFIG", "GET", "notify-keyspace-events"], |reply| {
         reply.lines().iter().any(|line| line.contains("AKE"))
     })
@@ -314,7 +313,7 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
 
 #[test]
 fn config_set_changes_all_directives_or_none() -> Result<()> {
-    let mut nodes = nodes::start(3, &[])?;
+    let mut nodes = Cluster::without_slots(3, &[])?;
     nodes[0].text(&["ACL", "SETUSER", "default", "-monitor"])?;
     wait_until("all nodes vote", || {
         Ok(nodes[0].text(&["CLUSTER", "INFO"])?.contains("raft_voters:3"))
@@ -340,7 +339,7 @@ fn config_set_changes_all_directives_or_none() -> Result<()> {
     let set = words(
         "CONFIG SET maxmemory 300mb maxmemory-policy allkeys-lru min-replicas-max-lag 7 requirepass pw",
     );
-    nodes[1..].iter_mut().for_each(Node::kill);
+    (1..3).for_each(|node| nodes.kill(node));
     let text = error(&nodes[0], &set)?;
     ensure!(
         text.starts_with("CLUSTERDOWN CONFIG SET changed nothing"),
@@ -348,7 +347,7 @@ fn config_set_changes_all_directives_or_none() -> Result<()> {
     );
     assert_eq!(state(&nodes[0])?, before);
     // Nothing changes when the majority returns either. A later commit shows that earlier proposals have been applied.
-    nodes[1..].iter_mut().try_for_each(Node::restart)?;
+    (1..3).try_for_each(|node| nodes.restart_on_new_port(node))?;
     wait_until("the cluster commits", || {
         Ok(!nodes[0]
             .call(&words("CONFIG SET busy-reply-threshold 4000"))?
@@ -375,7 +374,7 @@ fn config_set_changes_all_directives_or_none() -> Result<()> {
 
 #[test]
 fn the_raft_log_evicts_no_keys() -> Result<()> {
-    let nodes = nodes::start(3, &[("maxmemory", "32mb"), ("maxmemory-policy", "allkeys-lru")])?;
+    let nodes = Cluster::without_slots(3, &[("maxmemory", "32mb"), ("maxmemory-policy", "allkeys-lru")])?;
     let node = &nodes[0];
     node.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     wait_until("the cluster serves", || {
@@ -413,7 +412,7 @@ fn the_raft_log_evicts_no_keys() -> Result<()> {
 
 #[test]
 fn a_change_is_in_effect_on_all_nodes_when_it_is_answered() -> Result<()> {
-    let nodes = nodes::start(3, &[])?;
+    let nodes = Cluster::without_slots(3, &[])?;
     for round in 0..10 {
         let node = &nodes[round % 3];
         for (change, wanted) in [
@@ -424,7 +423,7 @@ fn a_change_is_in_effect_on_all_nodes_when_it_is_answered() -> Result<()> {
             ensure!(!node.call(&change)?.is_error());
             // The command gives up on a node that is this slow.
             let has_given_up = start.elapsed() >= Duration::from_secs(2);
-            for other in &nodes {
+            for other in nodes.iter() {
                 ensure!(libraries(other)?.len() == wanted || has_given_up, "{change:?}");
             }
         }
@@ -434,7 +433,7 @@ fn a_change_is_in_effect_on_all_nodes_when_it_is_answered() -> Result<()> {
 
 #[test]
 fn concurrent_changes_of_one_user_are_all_kept() -> Result<()> {
-    let nodes = nodes::start(3, &[])?;
+    let nodes = Cluster::without_slots(3, &[])?;
     let mut clients = nodes.iter().map(Node::connect).collect::<Result<Vec<_>>>()?;
     for round in 0..10 {
         for (node, client) in clients.iter_mut().enumerate() {
@@ -479,15 +478,15 @@ fn commit(client: &mut Client, line: &str) -> Result<()> {
 
 #[test]
 fn a_configured_password_closes_every_port_despite_an_open_user_in_the_cluster() -> Result<()> {
-    let mut node = Node::start(&[])?;
-    node.text(&["ACL", "SETUSER", "default", "-flushall"])?;
+    let mut nodes = Cluster::single(&[])?;
+    nodes[0].text(&["ACL", "SETUSER", "default", "-flushall"])?;
     let (standalone_port, admin_port) = (free_port()?, free_port()?);
-    node.set("standalone-port", &standalone_port.to_string());
-    node.set("admin-port", &admin_port.to_string());
-    node.set("requirepass", "pw");
-    node.restart()?;
-    wait_for_default_user(&node)?;
-    ensure!(!is_open(&node)?, "the node needs no password");
+    nodes.set_at_next_start(0, "standalone-port", &standalone_port.to_string());
+    nodes.set_at_next_start(0, "admin-port", &admin_port.to_string());
+    nodes.set_at_next_start(0, "requirepass", "pw");
+    nodes.restart_on_new_port(0)?;
+    wait_for_default_user(&nodes[0])?;
+    ensure!(!is_open(&nodes[0])?, "the node needs no password");
     let mut standalone = Client::connect(([127, 0, 0, 1], standalone_port).into())?;
     ensure!(format!("{:?}", standalone.command("PING")?).starts_with("-NOAUTH"));
     let (mut admin, mut response) = (TcpStream::connect(("127.0.0.1", admin_port))?, String::new());
@@ -495,57 +494,57 @@ fn a_configured_password_closes_every_port_despite_an_open_user_in_the_cluster()
     admin.read_to_string(&mut response)?;
     ensure!(response.starts_with("HTTP/1.1 401"), "{response}");
     wait_until("the log says what to do", || {
-        Ok(node.log().contains("ACL SETUSER default on nopass"))
+        Ok(nodes[0].log().contains("ACL SETUSER default on nopass"))
     })?;
     // Both commands open the node until its next start.
     for words in [
         &["ACL", "SETUSER", "default", "on", "nopass"][..],
         &["CONFIG", "SET", "requirepass", ""],
     ] {
-        let mut client = log_in(&node, "default")?;
+        let mut client = log_in(&nodes[0], "default")?;
         wait_until("the cluster commits", || Ok(!client.call(words)?.is_error()))?;
-        ensure!(is_open(&node)?, "{words:?}");
-        node.restart()?;
-        wait_for_default_user(&node)?;
-        ensure!(!is_open(&node)?, "{words:?}");
+        ensure!(is_open(&nodes[0])?, "{words:?}");
+        nodes.restart_on_new_port(0)?;
+        wait_for_default_user(&nodes[0])?;
+        ensure!(!is_open(&nodes[0])?, "{words:?}");
     }
     Ok(())
 }
 
 #[test]
 fn a_node_that_joins_keeps_its_password_until_all_nodes_have_one() -> Result<()> {
-    let open = Node::start(&[("masterauth", "pw")])?;
+    let open = &Cluster::single(&[("masterauth", "pw")])?[0];
     open.text(&["ACL", "SETUSER", "default", "-flushall"])?;
     open.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
-    let protected = Node::start(&[("requirepass", "pw")])?;
-    nodes::meet(&open, &protected)?;
-    wait_for_default_user(&protected)?;
-    ensure!(!is_open(&protected)?, "the new node needs no password");
-    commit(&mut log_in(&protected, "default")?, "ACL SETUSER default on >pw")?;
-    wait_until("all nodes need the password", || Ok(!is_open(&open)?))?;
+    let protected = &Cluster::single(&[("requirepass", "pw")])?[0];
+    open.meet(protected)?;
+    wait_for_default_user(protected)?;
+    ensure!(!is_open(protected)?, "the new node needs no password");
+    commit(&mut log_in(protected, "default")?, "ACL SETUSER default on >pw")?;
+    wait_until("all nodes need the password", || Ok(!is_open(open)?))?;
     // A command on another node does not remove the configured password.
     commit(
-        &mut log_in(&open, "default")?,
+        &mut log_in(open, "default")?,
         "ACL SETUSER default nopass -monitor",
     )?;
-    let mut client = log_in(&protected, "default")?;
+    let mut client = log_in(protected, "default")?;
     wait_until("the change arrives", || {
         Ok(client.command("ACL LIST")?.lines().concat().contains("-monitor"))
     })?;
-    ensure!(is_open(&open)? && !is_open(&protected)?);
+    ensure!(is_open(open)? && !is_open(protected)?);
     Ok(())
 }
 
 #[test]
 fn the_cluster_opens_no_user_that_the_acl_file_protects() -> Result<()> {
-    let mut nodes = nodes::start(2, &[])?;
+    let mut nodes = Cluster::without_slots(2, &[])?;
     for line in ["ACL SETUSER app on nopass +@all", "ACL SETUSER default -flushall"] {
         commit(&mut nodes[0].connect()?, line)?;
     }
     let file = "user default on >pw ~* &* +@all -flushall\nuser app on >pw +@all\n";
     std::fs::write(nodes[1].dir().join("users.acl"), file)?;
-    nodes[1].set("aclfile", "users.acl");
-    nodes[1].restart()?;
+    nodes.set_at_next_start(1, "aclfile", "users.acl");
+    nodes.restart_on_new_port(1)?;
     let mut client = log_in(&nodes[1], "app")?;
     // After this change, the node has applied all earlier ones.
     commit(&mut client, "ACL SETUSER other")?;

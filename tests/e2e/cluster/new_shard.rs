@@ -1,7 +1,7 @@
 //! Tests that a new shard survives the loss of its primary from its first acknowledged write on.
 
 use anyhow::{Result, ensure};
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::{Cluster, Formation, Setup};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::{wait_for, wait_until};
 
@@ -13,7 +13,7 @@ const DIRECTIVES: [(&str, &str); 3] = [
 ];
 
 /// Kills the first node that acknowledges a write, and checks that another node then serves that write.
-fn ensure_first_write_survives(mut nodes: Vec<Node>) -> Result<()> {
+fn ensure_first_write_survives(mut nodes: Cluster) -> Result<()> {
     let primary = wait_for("a node acknowledges a write", || {
         for (number, node) in nodes.iter().enumerate() {
             if node.call(&["SET", "k", "first"])? == Reply::ok() {
@@ -22,9 +22,9 @@ fn ensure_first_write_survives(mut nodes: Vec<Node>) -> Result<()> {
         }
         Ok(None)
     })?;
-    nodes.remove(primary).kill();
+    nodes.kill(primary);
     wait_until("a replica serves the write", || {
-        for node in &nodes {
+        for node in nodes.iter().filter(|node| node.server().is_ok()) {
             let (reply, log) = (node.call(&["GET", "k"])?, node.log());
             ensure!(!log.contains("no replica with data"), "{log}");
             if !reply.is_error() {
@@ -38,33 +38,27 @@ fn ensure_first_write_survives(mut nodes: Vec<Node>) -> Result<()> {
 
 #[test]
 fn the_first_write_of_a_cluster_from_seeds_survives_its_primary() -> Result<()> {
-    let mut directives = DIRECTIVES.to_vec();
-    directives.extend([
-        ("cluster-initial-primaries", "1"),
-        ("cluster-replicas-per-primary", "2"),
-    ]);
-    let mut first = Node::start(&directives)?;
-    let seed = format!("127.0.0.1:{}", first.bus_port() - 10_000);
-    first.set("cluster-seeds", &seed);
-    first.restart()?;
-    directives.push(("cluster-seeds", &seed));
-    ensure_first_write_survives(vec![first, Node::start(&directives)?, Node::start(&directives)?])
+    let setup = Setup {
+        replicas: 2,
+        ..Setup::nodes(1, Formation::Seeds, &DIRECTIVES)
+    };
+    ensure_first_write_survives(Cluster::start_without_waiting(setup)?)
 }
 
 #[test]
 fn the_first_write_after_cluster_replicate_survives_its_primary() -> Result<()> {
-    let nodes = nodes::start(3, &DIRECTIVES)?;
+    let nodes = Cluster::without_slots(3, &DIRECTIVES)?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
-    nodes[1].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    nodes[1].text(&["CLUSTER", "REPLICATE", nodes[0].id()])?;
     ensure_first_write_survives(nodes)
 }
 
 #[test]
 fn writes_stop_waiting_for_a_first_replica_that_cannot_sync() -> Result<()> {
-    let nodes = nodes::start(2, &[("cluster-node-timeout", "2000")])?;
+    let nodes = Cluster::without_slots(2, &[("cluster-node-timeout", "2000")])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     nodes[1].text(&["CONFIG", "SET", "masteruser", "unknown", "masterauth", "wrong"])?;
-    nodes[1].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    nodes[1].text(&["CLUSTER", "REPLICATE", nodes[0].id()])?;
     wait_until("the primary acknowledges a write", || {
         Ok(nodes[0].call(&["SET", "k", "first"])? == Reply::ok())
     })?;

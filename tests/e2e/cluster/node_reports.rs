@@ -2,8 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
-use holdfast_tests::cluster::redis_cli;
-use holdfast_tests::nodes::{self, Node, meet, one_shard};
+use holdfast_tests::cluster::{Cluster, Node, have_settled, redis_cli};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 use nix::sys::signal::Signal;
@@ -17,9 +16,9 @@ fn shown(by: &Node, id: &str) -> Result<String> {
 
 #[test]
 fn all_nodes_including_new_ones_report_a_dead_node() -> Result<()> {
-    let mut nodes = nodes::start(4, &[])?;
+    let mut nodes = Cluster::without_slots(4, &[])?;
     let id = nodes[3].text(&["CLUSTER", "MYID"])?;
-    nodes[3].kill();
+    nodes.kill(3);
     let is_dead = |by: &Node| {
         wait_until("the node is shown as dead", || {
             let line = shown(by, &id)?;
@@ -29,16 +28,16 @@ fn all_nodes_including_new_ones_report_a_dead_node() -> Result<()> {
         .with_context(|| shown(by, &id).unwrap_or_default())
     };
     nodes[..3].iter().try_for_each(is_dead)?;
-    let newcomer = Node::start(&[])?;
-    meet(&nodes[0], &newcomer)?;
-    is_dead(&newcomer)
+    let newcomer = &Cluster::single(&[])?[0];
+    nodes[0].meet(newcomer)?;
+    is_dead(newcomer)
 }
 
 #[test]
 #[ignore = "needs redis-cli"]
 fn redis_cli_removes_a_replica_with_data() -> Result<()> {
-    let nodes = one_shard(1)?;
-    let address = nodes[0].address()?.to_string();
+    let nodes = Cluster::one_shard(1)?;
+    let address = nodes[0].address().to_string();
     let id = nodes[1].text(&["CLUSTER", "MYID"])?;
     let response = redis_cli(&["--cluster", "del-node", &address, &id])?;
     ensure!(!response.contains("ERR"), "{response}");
@@ -58,26 +57,26 @@ fn is_offered(by: &Node, port: u16) -> Result<(bool, bool)> {
 #[test]
 fn a_replica_without_data_is_not_offered_to_clients() -> Result<()> {
     // The long delay keeps the primary from sending its data.
-    let nodes = nodes::start(3, &[("repl-diskless-sync-delay", "3600")])?;
+    let nodes = Cluster::without_slots(3, &[("repl-diskless-sync-delay", "3600")])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     wait_until("the primary has data", || {
         Ok(nodes[0].call(&["SET", "a", "1"])? == Reply::ok())
     })?;
-    let (primary, port) = (nodes[0].text(&["CLUSTER", "MYID"])?, nodes[1].address()?.port());
+    let (primary, port) = (nodes[0].text(&["CLUSTER", "MYID"])?, nodes[1].address().port());
     nodes[1].text(&["CLUSTER", "REPLICATE", &primary])?;
     wait_until("the replica waits for the data", || {
         Ok(nodes[0]
             .text(&["INFO", "replication"])?
             .contains("state=wait_bgsave"))
     })?;
-    for node in &nodes {
+    for node in nodes.iter() {
         wait_until("the replica is not offered", || {
             Ok(is_offered(node, port)? == (false, false))
         })?;
     }
-    let nodes = one_shard(1)?;
-    let port = nodes[1].address()?.port();
-    for node in &nodes {
+    let nodes = Cluster::one_shard(1)?;
+    let port = nodes[1].address().port();
+    for node in nodes.iter() {
         wait_until("a replica with data is offered", || {
             Ok(is_offered(node, port)? == (true, true))
         })?;
@@ -87,22 +86,19 @@ fn a_replica_without_data_is_not_offered_to_clients() -> Result<()> {
 
 #[test]
 fn a_shard_that_is_lost_for_good_can_be_forgotten() -> Result<()> {
-    let mut nodes = one_shard(3)?;
+    let mut nodes = Cluster::one_shard(3)?;
     for node in &nodes[2..] {
         node.text(&["CONFIG", "SET", "cluster-voting", "witness"])?;
     }
     wait_until("the nodes without data are a majority of the voters", || {
-        nodes::have_settled(&nodes, &["cluster_raft_voters:5"])
+        have_settled(&nodes, &["cluster_raft_voters:5"])
     })?;
-    let ids: Vec<String> = nodes
-        .iter()
-        .map(|node| node.text(&["CLUSTER", "MYID"]))
-        .collect::<Result<_>>()?;
+    let ids = Vec::from_iter(nodes.iter().map(|node| node.id().to_owned()));
     let forget = |by: &Node, id: &str| by.call(&["CLUSTER", "FORGET", id]);
     let refused = forget(&nodes[2], &ids[0])?;
     ensure!(refused.is_error(), "a primary that lives: {refused:?}");
-    nodes[0].kill();
-    nodes[1].kill();
+    nodes.kill(0);
+    nodes.kill(1);
     wait_until("both are missed", || {
         Ok(ids[..2]
             .iter()
@@ -131,13 +127,14 @@ fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
 
 #[test]
 fn cluster_shards_shows_the_zone_of_each_node_that_has_one() -> Result<()> {
-    let nodes = [Node::start(&[("availability-zone", "west")])?, Node::start(&[])?];
-    meet(&nodes[0], &nodes[1])?;
+    let mut nodes = Cluster::single(&[("availability-zone", "west")])?;
+    nodes.add_node(&[])?;
+    nodes[0].meet(&nodes[1])?;
     let ids = [
         nodes[0].text(&["CLUSTER", "MYID"])?,
         nodes[1].text(&["CLUSTER", "MYID"])?,
     ];
-    for by in &nodes {
+    for by in nodes.iter() {
         wait_until("both nodes are shown with their zones", || {
             let shards = by.call(&["CLUSTER", "SHARDS"])?;
             let shards = shards.elements().context("no shards")?;
@@ -158,7 +155,7 @@ fn cluster_shards_shows_the_zone_of_each_node_that_has_one() -> Result<()> {
 #[test]
 fn messages_for_a_suspended_node_count_as_link_memory() -> Result<()> {
     const MESSAGE_BYTES: u64 = 1 << 20;
-    let nodes = nodes::start(2, &[])?;
+    let nodes = Cluster::without_slots(2, &[])?;
     let mut client = nodes[0].connect()?;
     let message = "x".repeat(MESSAGE_BYTES as usize);
     nodes[1].server()?.signal(Signal::SIGSTOP)?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
-use holdfast_tests::nodes::{Node, one_shard};
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::reply::Reply;
 
 /// Number of messages in one burst.
@@ -30,7 +30,7 @@ fn next_message(client: &mut Client) -> Result<String> {
 #[test]
 #[ignore = "slow"]
 fn publish_reaches_all_nodes() -> Result<()> {
-    let nodes = one_shard(1)?;
+    let nodes = Cluster::one_shard(1)?;
     let mut listeners: Vec<Client> = nodes
         .iter()
         .map(|node| listener(node, "SUBSCRIBE"))
@@ -64,7 +64,7 @@ fn publish_reaches_all_nodes() -> Result<()> {
 
 #[test]
 fn spublish_reaches_only_the_shard_replicas() -> Result<()> {
-    let nodes = one_shard(0)?;
+    let nodes = Cluster::one_shard(0)?;
     let mut by_replica = listener(&nodes[1], "SSUBSCRIBE")?;
     let mut others = listener(&nodes[1], "SUBSCRIBE")?;
     assert_eq!(nodes[0].call(&["SPUBLISH", "news", "1"])?, Reply::Integer(0));

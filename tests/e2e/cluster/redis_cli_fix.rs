@@ -1,8 +1,7 @@
 //! Checks that `redis-cli --cluster fix` repairs an interrupted slot migration without losing keys.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::cluster::{redis_cli, run_redis_cli};
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::{Cluster, Node, redis_cli, run_redis_cli};
 use holdfast_tests::wait::wait_until;
 
 /// Scenario: a slot's keys are split between two nodes. The node with more keys must become the owner and receive the
@@ -11,7 +10,7 @@ use holdfast_tests::wait::wait_until;
 #[ignore = "needs redis-cli"]
 fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
     const KEYS: usize = 10;
-    let nodes = nodes::start(2, &[])?;
+    let nodes = Cluster::without_slots(2, &[])?;
     let ok = |node: &Node, words: &[&str]| -> Result<()> {
         let response = node.text(words)?;
         ensure!(response == "OK", "{words:?}: {response}");
@@ -23,8 +22,8 @@ fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
         nodes[0].text(&["CLUSTER", "MYID"])?,
         nodes[1].text(&["CLUSTER", "MYID"])?,
     ];
-    let address = nodes[0].address()?.to_string();
-    let port = nodes[1].address()?.port().to_string();
+    let address = nodes[0].address().to_string();
+    let port = nodes[1].address().port().to_string();
     for (tag, moved) in [("b", 2), ("f", 8), ("j", 10), ("n", 0)] {
         let slot = nodes[0]
             .call(&["CLUSTER", "KEYSLOT", tag])?

@@ -5,11 +5,10 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use holdfast_tests::bench::reshard;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{redis_cli, run_redis_cli, tags};
+use holdfast_tests::cluster::{Cluster, redis_cli, run_redis_cli, tags};
 use holdfast_tests::replication::{FakePrimary, follow, small_rdb};
 use holdfast_tests::reply::{Reply, encode_command};
 use holdfast_tests::server::{Binary, Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 const SOURCE: usize = 0;
@@ -19,15 +18,11 @@ const REPLICA: usize = 2;
 const OPEN_SLOT: usize = 8;
 
 /// Starts three nodes: the source of a slot migration, its target, and a replica of the source.
-fn start() -> Result<Nodes> {
-    let directives = [
-        ("appendonly", "yes"),
-        ("repl-diskless-sync-delay", "0"),
-        ("cluster-failover-time", "3000"),
-    ];
-    let nodes = Nodes::start(3, &directives)?;
-    nodes.replicate(REPLICA, SOURCE)?;
-    let mut source = nodes.nodes[SOURCE].connect()?;
+fn start() -> Result<Cluster> {
+    let directives = [("appendonly", "yes"), ("cluster-failover-time", "3000")];
+    let nodes = Cluster::one_owner(3, &directives)?;
+    nodes.replicate_and_wait(REPLICA, SOURCE)?;
+    let mut source = nodes[SOURCE].connect()?;
     wait_until("the replica is in sync and votes", || {
         let info = source.text(&["CLUSTER", "INFO"])?;
         Ok(info.contains("in_sync_replicas:1") && info.contains("raft_voters:3"))
@@ -47,22 +42,22 @@ fn key(slot: usize, name: &str) -> String {
 
 /// Moves the slots below `OPEN_SLOT` one by one, as redis-cli does. Then starts to move `OPEN_SLOT`, and stops after the
 /// first of its two keys. Returns all keys that this function wrote.
-fn begin_reshard(nodes: &Nodes) -> Result<Vec<String>> {
-    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+fn begin_reshard(nodes: &Cluster) -> Result<Vec<String>> {
+    let (from, to) = (&nodes[SOURCE], &nodes[TARGET]);
     let (mut source, mut target) = (from.connect()?, to.connect()?);
     let mut keys = Vec::new();
     for slot in 0..=OPEN_SLOT {
         let [first, second] = ["first", "second"].map(|name| key(slot, name));
         ok(&mut source, &format!("MSET {first} 1 {second} 1"))?;
         let set = |action: &str, id: &str| format!("CLUSTER SETSLOT {slot} {action} {id}");
-        let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 60000", to.address.port());
-        ok(&mut target, &set("IMPORTING", &from.id))?;
-        ok(&mut source, &set("MIGRATING", &to.id))?;
+        let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 60000", to.address().port());
+        ok(&mut target, &set("IMPORTING", from.id()))?;
+        ok(&mut source, &set("MIGRATING", to.id()))?;
         ok(&mut source, &migrate(&first))?;
         if slot != OPEN_SLOT {
             ok(&mut source, &migrate(&second))?;
-            ok(&mut target, &set("NODE", &to.id))?;
-            ok(&mut source, &set("NODE", &to.id))?;
+            ok(&mut target, &set("NODE", to.id()))?;
+            ok(&mut source, &set("NODE", to.id()))?;
         }
         keys.extend([first, second]);
     }
@@ -70,8 +65,8 @@ fn begin_reshard(nodes: &Nodes) -> Result<Vec<String>> {
 }
 
 /// Sends a command and follows ASK and MOVED redirections. After any other error, sends the command again.
-fn routed(nodes: &Nodes, line: &str) -> Result<Reply> {
-    let mut client = nodes.nodes[REPLICA].connect()?;
+fn routed(nodes: &Cluster, line: &str) -> Result<Reply> {
+    let mut client = nodes[REPLICA].connect()?;
     holdfast_tests::wait::wait_for(line, || {
         let reply = client.command(line)?;
         let Reply::Error(error) = &reply else {
@@ -90,7 +85,7 @@ fn routed(nodes: &Nodes, line: &str) -> Result<Reply> {
     })
 }
 
-fn ensure_readable(nodes: &Nodes, keys: &[String]) -> Result<()> {
+fn ensure_readable(nodes: &Cluster, keys: &[String]) -> Result<()> {
     for key in keys {
         ensure!(
             routed(nodes, &format!("GET {key}"))?.text() == Some("1"),
@@ -102,7 +97,7 @@ fn ensure_readable(nodes: &Nodes, keys: &[String]) -> Result<()> {
 
 /// Interrupts a reshard by calling `fault`. Checks that only the slot in progress is open, and that no write is lost
 /// before or after `redis-cli --cluster fix`.
-fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
+fn survives(fault: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()> {
     let mut nodes = start()?;
     let mut keys = begin_reshard(&nodes)?;
     fault(&mut nodes)?;
@@ -111,13 +106,13 @@ fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
         keys.push(key);
     }
     ensure_readable(&nodes, &keys)?;
-    let shown = nodes.nodes[TARGET].connect()?.text(&["CLUSTER", "NODES"])?;
+    let shown = nodes[TARGET].connect()?.text(&["CLUSTER", "NODES"])?;
     let slots = format!(" 0-{} [{OPEN_SLOT}-<-", OPEN_SLOT - 1);
     ensure!(
         shown.contains(&slots) && shown.matches('[').count() == 1,
         "{shown}"
     );
-    let address = nodes.nodes[TARGET].address.to_string();
+    let address = nodes[TARGET].address().to_string();
     wait_until("no slot is open", || {
         run_redis_cli(&["--cluster", "fix", &address])?;
         Ok(run_redis_cli(&["--cluster", "check", &address])?.1)
@@ -129,9 +124,9 @@ fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
 #[ignore = "needs redis-cli"]
 fn no_write_is_lost_if_the_source_fails_over() -> Result<()> {
     survives(|nodes| {
-        nodes.nodes[SOURCE].kill();
+        nodes.kill(SOURCE);
         routed(nodes, &format!("GET {}", key(16_000, "")))?;
-        nodes.nodes[SOURCE].restart()
+        nodes.restart_node(SOURCE)
     })
 }
 
@@ -139,8 +134,8 @@ fn no_write_is_lost_if_the_source_fails_over() -> Result<()> {
 #[ignore = "needs redis-cli"]
 fn no_write_is_lost_if_all_nodes_restart() -> Result<()> {
     survives(|nodes| {
-        nodes.nodes.iter_mut().for_each(|node| node.kill());
-        nodes.nodes.iter_mut().try_for_each(|node| node.restart())
+        (0..nodes.count()).for_each(|node| nodes.kill(node));
+        (0..nodes.count()).try_for_each(|node| nodes.restart_node(node))
     })
 }
 
@@ -148,7 +143,7 @@ fn no_write_is_lost_if_all_nodes_restart() -> Result<()> {
 #[ignore = "needs redis-cli"]
 fn no_write_is_lost_in_a_planned_failover() -> Result<()> {
     survives(|nodes| {
-        let mut replica = nodes.nodes[REPLICA].connect()?;
+        let mut replica = nodes[REPLICA].connect()?;
         ok(&mut replica, "CLUSTER FAILOVER")?;
         wait_until("the replica is promoted", || {
             Ok(replica.text(&["INFO", "replication"])?.contains("role:master"))
@@ -164,27 +159,27 @@ fn redis_cli_moves_every_key_and_finds_the_cluster_consistent() -> Result<()> {
 
 #[test]
 fn no_node_takes_a_slot_from_an_owner_that_has_keys_in_it() -> Result<()> {
-    let nodes = Nodes::start(
+    let nodes = Cluster::one_owner(
         3,
         &[("cluster-databases", "4"), ("cluster-failover-time", "3000")],
     )?;
-    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    let (from, to) = (&nodes[SOURCE], &nodes[TARGET]);
     let (mut source, mut target) = (from.connect()?, to.connect()?);
     let key = key(0, "");
-    let assign = format!("CLUSTER SETSLOT 0 NODE {}", to.id);
+    let assign = format!("CLUSTER SETSLOT 0 NODE {}", to.id());
     for db in [0, 3] {
         ok(&mut source, &format!("SELECT {db}"))?;
         ok(&mut source, &format!("SET {key} {db}"))?;
     }
-    ok(&mut target, &format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id))?;
-    ok(&mut source, &format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id))?;
+    ok(&mut target, &format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id()))?;
+    ok(&mut source, &format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id()))?;
     for db in [0, 3] {
-        for node in nodes.nodes.iter().rev() {
+        for node in nodes.iter().rev() {
             let reply = format!("{:?}", node.connect()?.command(&assign)?);
             ensure!(reply.contains("I still hold keys"), "{reply}");
         }
         ok(&mut source, &format!("SELECT {db}"))?;
-        let port = to.address.port();
+        let port = to.address().port();
         ok(&mut source, &format!("MIGRATE 127.0.0.1 {port} {key} {db} 60000"))?;
     }
     ok(&mut target, &assign)?;
@@ -197,11 +192,11 @@ fn no_node_takes_a_slot_from_an_owner_that_has_keys_in_it() -> Result<()> {
 #[test]
 #[ignore = "needs redis-cli"]
 fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
-    let nodes = Nodes::start(
+    let nodes = Cluster::one_owner(
         2,
         &[("cluster-databases", "4"), ("cluster-failover-time", "3000")],
     )?;
-    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    let (from, to) = (&nodes[SOURCE], &nodes[TARGET]);
     let (mut source, key) = (from.connect()?, key(0, ""));
     for db in [0, 3] {
         ok(&mut source, &format!("SELECT {db}"))?;
@@ -210,18 +205,20 @@ fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
     let run = |line: &str| run_redis_cli(&line.split(' ').collect::<Vec<_>>());
     let reshard = format!(
         "--cluster reshard {} --cluster-from {} --cluster-to {} --cluster-slots 1 --cluster-yes",
-        from.address, from.id, to.id
+        from.address(),
+        from.id(),
+        to.id()
     );
-    let fix = format!("--cluster fix {}", from.address);
+    let fix = format!("--cluster fix {}", from.address());
     for line in [&reshard, &fix] {
         let (output, has_succeeded) = run(line)?;
         ensure!(!has_succeeded && output.contains("database 3"), "{output}");
     }
-    let port = to.address.port();
+    let port = to.address().port();
     ok(&mut source, &format!("MIGRATE 127.0.0.1 {port} {key} 3 60000"))?;
     wait_until("no slot is open", || {
         run(&fix)?;
-        Ok(run(&format!("--cluster check {}", from.address))?.1)
+        Ok(run(&format!("--cluster check {}", from.address()))?.1)
     })?;
     let mut target = to.connect()?;
     for db in ["0", "3"] {
@@ -236,23 +233,25 @@ fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
 #[test]
 #[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn valkey_cli_reshards_and_rebalances_with_atomic_migration_needs_oracles() -> Result<()> {
-    let nodes = Nodes::start(2, &[])?;
-    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    let nodes = Cluster::one_owner(2, &[])?;
+    let (from, to) = (&nodes[SOURCE], &nodes[TARGET]);
     for slot in [5, 5000] {
         ok(&mut from.connect()?, &format!("SET {} 1", key(slot, "")))?;
     }
     let cli = Binary::find(Role::Valkey9)?.path().with_file_name("valkey-cli");
     let reshard = format!(
         "reshard {} --cluster-from {} --cluster-to {} --cluster-slots 10",
-        from.address, from.id, to.id
+        from.address(),
+        from.id(),
+        to.id()
     );
-    for (line, keys) in [(reshard, 1), (format!("rebalance {}", from.address), 2)] {
+    for (line, keys) in [(reshard, 1), (format!("rebalance {}", from.address()), 2)] {
         let line = format!("--cluster {line} --cluster-yes --cluster-use-atomic-slot-migration");
         let output = Command::new(&cli).args(line.split(' ')).output()?;
         ensure!(output.status.success(), "{output:?}");
         ensure!(to.connect()?.command("DBSIZE")?.integer() == Some(keys));
         wait_until("the nodes agree", || {
-            Ok(redis_cli(&["--cluster", "check", &to.address.to_string()]).is_ok())
+            Ok(redis_cli(&["--cluster", "check", &to.address().to_string()]).is_ok())
         })?;
     }
     Ok(())
@@ -261,7 +260,7 @@ fn valkey_cli_reshards_and_rebalances_with_atomic_migration_needs_oracles() -> R
 #[test]
 fn flushslot_is_replicated_and_a_detached_replica_is_empty() -> Result<()> {
     let nodes = start()?;
-    let (mut primary, mut replica) = (nodes.nodes[SOURCE].connect()?, nodes.nodes[REPLICA].connect()?);
+    let (mut primary, mut replica) = (nodes[SOURCE].connect()?, nodes[REPLICA].connect()?);
     // Both slots are in the same keyspace shard.
     for slot in [1, 513] {
         ok(&mut primary, &format!("SET {} 1", key(slot, "")))?;
@@ -280,11 +279,10 @@ fn only_clients_use_the_announced_client_address() -> Result<()> {
     let directives = [
         ("cluster-announce-client-ipv4", "192.0.2.1"),
         ("cluster-announce-client-port", "99"),
-        ("repl-diskless-sync-delay", "0"),
     ];
-    let nodes = Nodes::start(2, &directives)?;
-    nodes.replicate(1, 0)?;
-    let mut client = nodes.nodes[1].connect()?;
+    let nodes = Cluster::one_owner(2, &directives)?;
+    nodes.replicate_and_wait(1, 0)?;
+    let mut client = nodes[1].connect()?;
     for line in ["GET a", "CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS"] {
         let reply = format!("{:?}", client.command(line)?);
         ensure!(
@@ -299,13 +297,10 @@ fn only_clients_use_the_announced_client_address() -> Result<()> {
 #[test]
 fn setslot_times_out_without_a_majority() -> Result<()> {
     let mut nodes = start()?;
-    nodes.nodes[TARGET].kill();
-    nodes.nodes[REPLICA].kill();
-    let line = format!(
-        "CLUSTER SETSLOT 1 MIGRATING {} TIMEOUT 10",
-        nodes.nodes[TARGET].id
-    );
-    let reply = format!("{:?}", nodes.nodes[SOURCE].connect()?.command(&line)?);
+    nodes.kill(TARGET);
+    nodes.kill(REPLICA);
+    let line = format!("CLUSTER SETSLOT 1 MIGRATING {} TIMEOUT 10", nodes[TARGET].id());
+    let reply = format!("{:?}", nodes[SOURCE].connect()?.command(&line)?);
     ensure!(reply.contains("the timeout has expired"), "{reply}");
     Ok(())
 }

@@ -1,14 +1,15 @@
 //! Tests that a cluster keeps its stated shape and carries out drains, under writes and with a password.
 
-mod fleet;
+mod support;
 
 use anyhow::{Context, Result};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::Server;
 use holdfast_tests::wait::wait_until;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use fleet::{Fleet, list};
+use support::*;
 
 fn assert_even(status: &Value) {
     let mut sizes: Vec<_> = list(&status["shards"])
@@ -19,8 +20,8 @@ fn assert_even(status: &Value) {
     assert!(sizes.iter().all(|size| size * 100 < sizes[0] * 110), "{sizes:?}");
 }
 
-fn terminate_together(fleet: &mut Fleet, nodes: std::ops::Range<usize>) -> Result<()> {
-    let servers: Vec<_> = fleet.servers[nodes].iter_mut().filter_map(Option::take).collect();
+fn terminate_together(cluster: &mut Cluster, nodes: std::ops::Range<usize>) -> Result<()> {
+    let servers: Vec<_> = nodes.filter_map(|node| cluster.take_server(node).ok()).collect();
     servers
         .iter()
         .try_for_each(|server| server.signal(Signal::SIGTERM))?;
@@ -34,7 +35,7 @@ fn terminate_together(fleet: &mut Fleet, nodes: std::ops::Range<usize>) -> Resul
 fn the_shards_double_and_shrink_again_on_sigterm() -> Result<()> {
     let shards: usize = std::env::var("SHAPE_SHARDS").map_or(Ok(2), |text| text.parse())?;
     let (few, many) = (2 * shards, 4 * shards);
-    let mut fleet = Fleet::start(
+    let mut cluster = start(
         shards,
         &[
             ("cluster-shards", "auto"),
@@ -42,98 +43,103 @@ fn the_shards_double_and_shrink_again_on_sigterm() -> Result<()> {
             ("appendonly", "yes"),
         ],
     )?;
-    let writes = fleet.write()?;
-    let check = |fleet: &Fleet, shards| {
-        assert_even(&fleet.wait_for_shape(shards, 2 * shards)?);
-        fleet.wait_for_status("no zone is a risk", |status| list(&status["risks"]).is_empty())
+    let writes = write(&cluster)?;
+    let check = |cluster: &Cluster, shards| {
+        assert_even(&wait_for_shape(cluster, shards, 2 * shards)?);
+        wait_for_status(cluster, "no zone is a risk", |status| {
+            list(&status["risks"]).is_empty()
+        })
     };
-    fleet.launch(few..many)?;
-    check(&fleet, 2 * shards)?;
+    launch(&mut cluster, few..many)?;
+    check(&cluster, 2 * shards)?;
 
     // Neither the restart of one node nor that of all nodes is a scale-down.
     for nodes in [few..few + 1, 0..many] {
-        terminate_together(&mut fleet, nodes.clone())?;
-        fleet.launch(nodes)?;
-        check(&fleet, 2 * shards)?;
-        assert!(!fleet.steps().contains("Remove"), "{}", fleet.steps());
+        terminate_together(&mut cluster, nodes.clone())?;
+        launch(&mut cluster, nodes)?;
+        check(&cluster, 2 * shards)?;
+        assert!(!steps(&cluster).contains("Remove"), "{}", steps(&cluster));
     }
 
-    terminate_together(&mut fleet, few..many)?;
-    check(&fleet, shards)?;
-    fleet.launch([few])?;
-    fleet.wait_for_shape(shards, few + 1)?;
-    writes.verify(&fleet)
+    terminate_together(&mut cluster, few..many)?;
+    check(&cluster, shards)?;
+    launch(&mut cluster, [few])?;
+    wait_for_shape(&cluster, shards, few + 1)?;
+    verify(&cluster, writes)
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_rolling_restart_without_volumes_loses_nothing() -> Result<()> {
-    let mut fleet = Fleet::start(1, &[("cluster-shards", "1")])?;
-    fleet.launch([2])?;
-    fleet.wait_for_shape(1, 3)?;
-    fleet.expect("CLUSTER INFO", "cluster_raft_voters:3")?;
-    let writes = fleet.write()?;
+    let mut cluster = start(1, &[("cluster-shards", "1")])?;
+    launch(&mut cluster, [2])?;
+    wait_for_shape(&cluster, 1, 3)?;
+    expect(&cluster, "CLUSTER INFO", "cluster_raft_voters:3")?;
+    let writes = write(&cluster)?;
     for node in 0..3 {
-        fleet.servers[node] = None;
-        fleet.erase(node)?;
-        fleet.launch([node])?;
+        cluster.kill(node);
+        std::fs::remove_dir_all(cluster.data_dir(node))?;
+        std::fs::create_dir(cluster.data_dir(node))?;
+        launch(&mut cluster, [node])?;
         wait_until("the node is ready", || {
-            let info = fleet.text(node, "CLUSTER INFO")?;
+            let info = text(&cluster[node], "CLUSTER INFO")?;
             Ok(info.contains("cluster_state:ok") && info.contains("cluster_catching_up:0"))
         })
-        .with_context(|| fleet.steps())?;
+        .with_context(|| steps(&cluster))?;
     }
-    fleet.wait_for_shape(1, 3)?;
-    writes.verify(&fleet)
+    wait_for_shape(&cluster, 1, 3)?;
+    verify(&cluster, writes)
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_spare_replaces_a_dead_leader_unless_paused() -> Result<()> {
-    let mut fleet = Fleet::start(2, &[("cluster-shards", "2"), ("appendonly", "yes")])?;
-    let writes = fleet.write()?;
-    fleet.expect("CLUSTER INFO", "cluster_raft_voters:3")?;
-    fleet.json("CLUSTER SHAPE PAUSE")?;
-    fleet.expect("CONFIG SET cluster-heal-delay 1000", "OK")?;
-    let dead = fleet
-        .node_of(&fleet.wait_for_status("a node leads", |status| status["leader"].is_string())?["leader"])?;
-    fleet.servers[dead] = None;
-    fleet.expect("CLUSTER STATUS", "too few copies")?;
-    fleet.expect("CLUSTER STATUS", "no in-sync copy elsewhere")?;
-    fleet.launch([4])?;
-    fleet.wait_for_status("the repair is planned", |status| {
+    let mut cluster = start(2, &[("cluster-shards", "2"), ("appendonly", "yes")])?;
+    let writes = write(&cluster)?;
+    expect(&cluster, "CLUSTER INFO", "cluster_raft_voters:3")?;
+    json(&cluster, "CLUSTER SHAPE PAUSE")?;
+    expect(&cluster, "CONFIG SET cluster-heal-delay 1000", "OK")?;
+    let dead = node_of(
+        &cluster,
+        &wait_for_status(&cluster, "a node leads", |status| status["leader"].is_string())?["leader"],
+    )?;
+    cluster.kill(dead);
+    expect(&cluster, "CLUSTER STATUS", "too few copies")?;
+    expect(&cluster, "CLUSTER STATUS", "no in-sync copy elsewhere")?;
+    launch(&mut cluster, [4])?;
+    wait_for_status(&cluster, "the repair is planned", |status| {
         status["state"] == "paused" && status["steps"][0]["kind"] == "replicate"
     })?;
     wait_until("the spare is not ready", || {
-        Ok(fleet.text(4, "CLUSTER INFO")?.contains("cluster_catching_up:1"))
+        Ok(text(&cluster[4], "CLUSTER INFO")?.contains("cluster_catching_up:1"))
     })?;
-    fleet.expect("CLUSTER INFO", "cluster_shape_missing_replicas:1")?;
+    expect(&cluster, "CLUSTER INFO", "cluster_shape_missing_replicas:1")?;
 
-    fleet.json("CLUSTER SHAPE RESUME")?;
-    fleet.wait_for_shape(2, 4)?;
+    json(&cluster, "CLUSTER SHAPE RESUME")?;
+    wait_for_shape(&cluster, 2, 4)?;
 
     // The node returns, and learns of its removal while it still loads its files.
-    fleet.options = fleet.options.clone().directive("key-load-delay", "1000");
-    fleet.launch([dead])?;
-    fleet.wait_for_shape(2, 5)?;
-    fleet.wait_for_status("the node is an empty spare", |status| {
+    cluster.set_at_next_start(dead, "key-load-delay", "1000");
+    launch(&mut cluster, [dead])?;
+    wait_for_shape(&cluster, 2, 5)?;
+    wait_for_status(&cluster, "the node is an empty spare", |status| {
         list(&status["nodes"])
             .iter()
             .any(|node| node["role"] == "spare" && node["keys"] == 0)
     })?;
-    writes.verify(&fleet)
+    verify(&cluster, writes)
 }
 
 #[test]
 #[ignore = "slow"]
 fn without_a_shape_only_requests_change_the_cluster() -> Result<()> {
-    let mut fleet = Fleet::start(2, &[("cluster-heal-delay", "1000")])?;
-    let writes = fleet.write()?;
-    let status = fleet.wait_for_shape(2, 4)?;
+    let mut cluster = start(2, &[("cluster-heal-delay", "1000")])?;
+    let writes = write(&cluster)?;
+    let status = wait_for_shape(&cluster, 2, 4)?;
     let members = |shard: &Value| {
         Ok([
-            fleet.node_of(&shard["primary"])?,
-            fleet.node_of(&shard["replicas"][0])?,
+            node_of(&cluster, &shard["primary"])?,
+            node_of(&cluster, &shard["replicas"][0])?,
         ])
     };
     let mut shards: Vec<_> = list(&status["shards"])
@@ -142,128 +148,129 @@ fn without_a_shape_only_requests_change_the_cluster() -> Result<()> {
         .collect::<Result<_>>()?;
     shards.sort_by_key(|nodes| !nodes.contains(&0));
     let [primary, replica] = shards[1];
-    let drain = |fleet: &Fleet, [one, other]: [usize; 2]| {
-        format!("CLUSTER DRAIN {} {}", fleet.ids[one], fleet.ids[other])
+    let drain = |cluster: &Cluster, [one, other]: [usize; 2]| {
+        format!("CLUSTER DRAIN {} {}", cluster.id(one), cluster.id(other))
     };
-    fleet.expect(&drain(&fleet, [primary; 2]), "ERR Cannot drain: too few copies")?;
-    fleet.expect("CONFIG SET maxmemory 2mb", "OK")?;
-    fleet.expect(
-        &(drain(&fleet, shards[1]) + " DRYRUN"),
+    expect(
+        &cluster,
+        &drain(&cluster, [primary; 2]),
+        "ERR Cannot drain: too few copies",
+    )?;
+    expect(&cluster, "CONFIG SET maxmemory 2mb", "OK")?;
+    expect(
+        &cluster,
+        &(drain(&cluster, shards[1]) + " DRYRUN"),
         "ERR Cannot drain: too little memory",
     )?;
-    fleet.expect("CONFIG SET maxmemory 0", "OK")?;
-    fleet.expect(&(drain(&fleet, shards[1]) + " DRYRUN"), "Move 8192 slots")?;
+    expect(&cluster, "CONFIG SET maxmemory 0", "OK")?;
+    expect(
+        &cluster,
+        &(drain(&cluster, shards[1]) + " DRYRUN"),
+        "Move 8192 slots",
+    )?;
 
-    fleet.launch([4, 5])?;
-    assert_eq!(fleet.wait_for_shape(2, 6)?["state"], "off");
-    assert_eq!(fleet.steps(), "");
-    fleet.expect(&format!("CLUSTER FORGET {}", fleet.ids[5]), "OK")?;
-    fleet.json(&format!(
-        "CLUSTER REPLACE {} {}",
-        fleet.ids[primary], fleet.ids[4]
-    ))?;
-    fleet.wait_for_shape(2, 4)?;
+    launch(&mut cluster, [4, 5])?;
+    assert_eq!(wait_for_shape(&cluster, 2, 6)?["state"], "off");
+    assert_eq!(steps(&cluster), "");
+    expect(&cluster, &format!("CLUSTER FORGET {}", cluster.id(5)), "OK")?;
+    json(
+        &cluster,
+        &format!("CLUSTER REPLACE {} {}", cluster.id(primary), cluster.id(4)),
+    )?;
+    wait_for_shape(&cluster, 2, 4)?;
     wait_until("the node has left", || {
-        Ok(fleet
-            .text(primary, "CLUSTER INFO")?
-            .contains("cluster_known_nodes:1\r"))
+        Ok(text(&cluster[primary], "CLUSTER INFO")?.contains("cluster_known_nodes:1\r"))
     })?;
-    terminate_together(&mut fleet, primary..primary + 1)?;
-    fleet.launch([primary])?;
+    terminate_together(&mut cluster, primary..primary + 1)?;
+    launch(&mut cluster, [primary])?;
 
     // The removed nodes have seeds, but stay out during the rest of the test.
-    fleet.json(&drain(&fleet, [replica, 4]))?;
-    fleet.wait_for_shape(1, 2)?;
+    json(&cluster, &drain(&cluster, [replica, 4]))?;
+    wait_for_shape(&cluster, 1, 2)?;
     for node in [replica, 4] {
         wait_until("the node has left", || {
-            Ok(fleet
-                .text(node, "CLUSTER INFO")?
-                .contains("cluster_known_nodes:1\r"))
+            Ok(text(&cluster[node], "CLUSTER INFO")?.contains("cluster_known_nodes:1\r"))
         })?;
-        assert_eq!(fleet.meet(0, node)?, "OK");
+        cluster[0].meet(&cluster[node])?;
     }
-    assert_eq!(
-        fleet.text(4, &format!("CLUSTER REPLICATE {}", fleet.ids[replica]))?,
-        "OK"
-    );
-    fleet.expect("CLUSTER REBALANCE", "move-slots")?;
-    assert_even(&fleet.wait_for_shape(2, 4)?);
-    writes.verify(&fleet)
+    cluster[4].ok(&format!("CLUSTER REPLICATE {}", cluster.id(replica)))?;
+    expect(&cluster, "CLUSTER REBALANCE", "move-slots")?;
+    assert_even(&wait_for_shape(&cluster, 2, 4)?);
+    verify(&cluster, writes)
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_last_node_of_a_shard_is_drained_and_a_removed_primary_claims_no_slots() -> Result<()> {
-    let mut fleet = Fleet::start(3, &[("cluster-drain-on-sigterm", "yes"), ("appendonly", "yes")])?;
-    let writes = fleet.write()?;
-    fleet.json("CLUSTER SHAPE SHARDS auto MIN-SHARDS 2")?;
-    fleet.expect("CLUSTER INFO", "cluster_raft_voters:5")?;
-    let shard = &fleet.wait_for_shape(3, 6)?["shards"][2];
+    let mut cluster = start(3, &[("cluster-drain-on-sigterm", "yes"), ("appendonly", "yes")])?;
+    let writes = write(&cluster)?;
+    json(&cluster, "CLUSTER SHAPE SHARDS auto MIN-SHARDS 2")?;
+    expect(&cluster, "CLUSTER INFO", "cluster_raft_voters:5")?;
+    let shard = &wait_for_shape(&cluster, 3, 6)?["shards"][2];
     let (dead, last) = (
-        fleet.node_of(&shard["primary"])?,
-        fleet.node_of(&shard["replicas"][0])?,
+        node_of(&cluster, &shard["primary"])?,
+        node_of(&cluster, &shard["replicas"][0])?,
     );
-    fleet.servers[dead] = None;
-    terminate_together(&mut fleet, last..last + 1)?;
-    fleet.wait_for_shape(2, 4)?;
+    cluster.kill(dead);
+    terminate_together(&mut cluster, last..last + 1)?;
+    wait_for_shape(&cluster, 2, 4)?;
 
-    fleet.launch([dead])?;
+    launch(&mut cluster, [dead])?;
     wait_until("the node has left", || {
-        Ok(fleet
-            .text(dead, "CLUSTER INFO")?
-            .contains("cluster_known_nodes:1\r"))
+        Ok(text(&cluster[dead], "CLUSTER INFO")?.contains("cluster_known_nodes:1\r"))
     })?;
-    terminate_together(&mut fleet, dead..dead + 1)?;
-    fleet.launch([dead])?;
-    fleet.wait_for_shape(2, 5)?;
-    let copy = fleet.server(dead)?.dir().join("dump.rdb.lost-writes");
+    terminate_together(&mut cluster, dead..dead + 1)?;
+    launch(&mut cluster, [dead])?;
+    wait_for_shape(&cluster, 2, 5)?;
+    let copy = cluster.server(dead)?.dir().join("dump.rdb.lost-writes");
     wait_until("the outdated keys are saved", || Ok(copy.exists()))?;
-    writes.verify(&fleet)
+    verify(&cluster, writes)
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_status_says_why_a_replica_cannot_sync() -> Result<()> {
-    let fleet = Fleet::start(1, &[("cluster-shards", "1")])?;
-    let replica = fleet.node_of(&fleet.wait_for_shape(1, 2)?["shards"][0]["replicas"][0])?;
-    let mut client = fleet::connect(fleet.server(replica)?.address())?;
+    let cluster = start(1, &[("cluster-shards", "1")])?;
+    let replica = node_of(
+        &cluster,
+        &wait_for_shape(&cluster, 1, 2)?["shards"][0]["replicas"][0],
+    )?;
+    let mut client = cluster[replica].connect()?;
     client.command("CONFIG SET masterauth wrong")?;
     client.command("CLIENT KILL TYPE master")?;
-    let status = fleet.wait_for_status("the sync fails", |status| {
+    let status = wait_for_status(&cluster, "the sync fails", |status| {
         status["blocked"].to_string().contains("cannot sync")
     })?;
     assert_eq!(status["state"], "blocked");
-    client.call(&["CONFIG", "SET", "masterauth", fleet::PASSWORD])?;
-    fleet.wait_for_shape(1, 2).map(drop)
+    client.call(&["CONFIG", "SET", "masterauth", PASSWORD])?;
+    wait_for_shape(&cluster, 1, 2).map(drop)
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_node_that_was_drained_while_down_rejoins_at_its_next_start() -> Result<()> {
-    let mut fleet = Fleet::start(
+    let mut cluster = start(
         1,
         &[("cluster-shards", "1"), ("cluster-rejoin-on-restart", "yes")],
     )?;
-    fleet.launch(2..4)?;
-    fleet.wait_for_shape(1, 4)?;
-    fleet.expect("CLUSTER INFO", "cluster_raft_voters:3")?;
-    fleet.servers[3] = None;
-    fleet.json(&format!("CLUSTER DRAIN {}", fleet.ids[3]))?;
-    fleet.wait_for_shape(1, 3)?;
-    fleet.launch([3])?;
-    fleet.wait_for_shape(1, 4).map(drop)
+    launch(&mut cluster, 2..4)?;
+    wait_for_shape(&cluster, 1, 4)?;
+    expect(&cluster, "CLUSTER INFO", "cluster_raft_voters:3")?;
+    cluster.kill(3);
+    json(&cluster, &format!("CLUSTER DRAIN {}", cluster.id(3)))?;
+    wait_for_shape(&cluster, 1, 3)?;
+    launch(&mut cluster, [3])?;
+    wait_for_shape(&cluster, 1, 4).map(drop)
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_status_names_a_primary_that_runs_but_does_not_serve() -> Result<()> {
-    let mut fleet = Fleet::start(2, &[])?;
-    fleet.expect("CLUSTER INFO", "cluster_raft_voters:3")?;
-    let primary = fleet.node_of(&fleet.wait_for_shape(2, 4)?["shards"][0]["primary"])?;
+    let mut cluster = start(2, &[])?;
+    expect(&cluster, "CLUSTER INFO", "cluster_raft_voters:3")?;
+    let primary = node_of(&cluster, &wait_for_shape(&cluster, 2, 4)?["shards"][0]["primary"])?;
     for node in (0..4).filter(|node| *node != primary) {
-        fleet.servers[node] = None;
+        cluster.kill(node);
     }
-    fleet
-        .expect("CLUSTER STATUS", "already refuses requests")
-        .map(drop)
+    expect(&cluster, "CLUSTER STATUS", "already refuses requests").map(drop)
 }

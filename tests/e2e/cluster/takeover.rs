@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::cluster::redis_cli;
-use holdfast_tests::nodes::{self, Node, have_settled};
+use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, have_settled, redis_cli};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 use rand::seq::SliceRandom;
@@ -15,14 +14,14 @@ const NO_RISK: &str = "cluster_placement_at_risk:0";
 
 #[test]
 fn replica_takes_over_from_a_dead_primary() -> Result<()> {
-    let mut nodes = nodes::one_shard(1)?;
-    for node in &mut nodes {
-        node.set("cluster-replica-no-failover", "yes");
-        ensure!(node.text(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"])? == "OK");
+    let mut nodes = Cluster::one_shard(1)?;
+    for node in 0..nodes.count() {
+        nodes.set_at_next_start(node, "cluster-replica-no-failover", "yes");
+        nodes[node].ok("CONFIG SET cluster-replica-no-failover yes")?;
     }
     for (dead, successor, how) in [(0, 1, "FORCE"), (1, 0, "TAKEOVER")] {
         let old = nodes[dead].text(&["CLUSTER", "MYID"])?;
-        nodes[dead].kill();
+        nodes.kill(dead);
         wait_until("it is taken for dead", || {
             let seen = nodes[2].text(&["CLUSTER", "NODES"])?;
             Ok(seen
@@ -47,7 +46,7 @@ fn replica_takes_over_from_a_dead_primary() -> Result<()> {
             Ok(nodes[successor].call(&["SET", how, "1"])? == Reply::ok())
         })?;
         ensure!(served_by(&nodes[successor..=successor], &["GET", "a"])?.1.text() == Some("1"));
-        nodes[dead].restart()?;
+        nodes.restart_on_new_port(dead)?;
         wait_until("the old primary follows", || {
             let info = nodes[dead].text(&["INFO", "replication"])?;
             Ok(info.contains("role:slave") && info.contains("master_link_status:up"))
@@ -86,25 +85,21 @@ fn check_serves(nodes: &[Node], round: usize) -> Result<()> {
 
 /// Starts one node for each word of `places`, with the first node as the seed if `shape` has directives. A word's first
 /// letter is the node's zone, and the whole word is its host. A node in zone `w` is a witness.
-fn start_in(places: &[&str], shape: &[(&str, &str)]) -> Result<Vec<Node>> {
-    let mut nodes: Vec<Node> = Vec::new();
+fn start_in(places: &[&str], shape: &[(&str, &str)]) -> Result<Cluster> {
+    let mut nodes = Cluster::start(Setup::nodes(0, Formation::Apart, shape))?;
     for place in places {
         let voting = if place.starts_with('w') { "witness" } else { "auto" };
-        let mut directives = vec![
+        nodes.add_node(&[
             ("availability-zone", &place[..1]),
-            ("cluster-host-id", *place),
+            ("cluster-host-id", place),
             ("cluster-voting", voting),
-            ("repl-diskless-sync-delay", "0"),
-            ("save", ""),
-        ];
-        directives.extend(shape);
-        nodes.push(Node::start(&directives)?);
+        ])?;
     }
     if !shape.is_empty() {
         let seed = format!("127.0.0.1:{}", nodes[0].bus_port() - 10_000);
-        for node in &mut nodes {
-            node.set("cluster-seeds", &seed);
-            node.restart()?;
+        for node in 0..nodes.count() {
+            nodes.set_at_next_start(node, "cluster-seeds", &seed);
+            nodes.restart_on_new_port(node)?;
         }
     }
     Ok(nodes)
@@ -112,7 +107,7 @@ fn start_in(places: &[&str], shape: &[(&str, &str)]) -> Result<Vec<Node>> {
 
 /// Forms nine nodes in three zones into three shards, and kills each zone in turn. `ZONE_CLUSTERS` sets the number of
 /// clusters. The first has the zones in the order that puts each primary's neighbors in its own zone.
-fn lose_each_zone(form: impl Fn(&[&str]) -> Result<Vec<Node>>) -> Result<()> {
+fn lose_each_zone(form: impl Fn(&[&str]) -> Result<Cluster>) -> Result<()> {
     let clusters = std::env::var("ZONE_CLUSTERS").map_or(Ok(1), |number| number.parse())?;
     let mut places = ["a1", "b1", "c1", "a2", "b2", "c2", "a3", "b3", "c3"];
     for cluster in 0..clusters {
@@ -137,15 +132,15 @@ fn lose_each_zone(form: impl Fn(&[&str]) -> Result<Vec<Node>>) -> Result<()> {
         for (round, zone) in (1..).zip(['a', 'b', 'c']) {
             wait_until("the cluster is healthy", || {
                 let mut has_keys = true;
-                for node in &nodes {
+                for node in nodes.iter() {
                     has_keys &= node.call(&["DBSIZE"])? == Reply::Integer(1);
                 }
                 Ok(has_keys && have_settled(&nodes, &healthy)?)
             })?;
             let lost = || (0..places.len()).filter(|at| places[*at].starts_with(zone));
-            lost().for_each(|at| nodes[at].kill());
+            lost().for_each(|at| nodes.kill(at));
             check_serves(&nodes, round).with_context(|| format!("without zone {zone}"))?;
-            lost().try_for_each(|at| nodes[at].restart())?;
+            lost().try_for_each(|at| nodes.restart_on_new_port(at))?;
         }
         places.shuffle(&mut rand::rng());
     }
@@ -153,10 +148,7 @@ fn lose_each_zone(form: impl Fn(&[&str]) -> Result<Vec<Node>>) -> Result<()> {
 }
 
 fn create(nodes: &[Node], replicas: &str) -> Result<()> {
-    let addresses: Vec<String> = nodes
-        .iter()
-        .map(|node| Ok(node.address()?.to_string()))
-        .collect::<Result<_>>()?;
+    let addresses = Vec::from_iter(nodes.iter().map(|node| node.address().to_string()));
     let mut words = vec!["--cluster", "create", "--cluster-replicas", replicas];
     words.splice(2..2, addresses.iter().map(String::as_str));
     redis_cli(&words).map(drop)
@@ -187,9 +179,7 @@ fn a_shard_in_one_zone_is_reported_and_mended_only_if_its_replica_may_move() -> 
     let nodes = start_in(&["a1", "b1", "a2", "b2", "w"], &[])?;
     let allow = |node: &Node, value| node.text(&["CONFIG", "SET", "cluster-allow-replica-migration", value]);
     allow(&nodes[2], "no")?;
-    nodes[1..]
-        .iter()
-        .try_for_each(|node| nodes::meet(&nodes[0], node))?;
+    nodes[1..].iter().try_for_each(|node| nodes[0].meet(node))?;
     for (primary, first, last) in [(0, "0", "8191"), (1, "8192", "16383")] {
         nodes[primary].text(&["CLUSTER", "ADDSLOTSRANGE", first, last])?;
         let id = nodes[primary].text(&["CLUSTER", "MYID"])?;
@@ -214,11 +204,7 @@ fn a_shard_in_one_zone_is_reported_and_mended_only_if_its_replica_may_move() -> 
 #[test]
 fn empty_nodes_get_no_seats_and_a_voter_hands_over_its_seat_at_shutdown() -> Result<()> {
     // The long failover time gives the handover time on a busy machine. A lost voter would be replaced after 25 s.
-    let mut nodes = nodes::start(5, &[("cluster-failover-time", "5000")])?;
-    let ids: Vec<String> = nodes
-        .iter()
-        .map(|node| node.text(&["CLUSTER", "MYID"]))
-        .collect::<Result<_>>()?;
+    let mut nodes = Cluster::without_slots(5, &[("cluster-failover-time", "5000")])?;
     for (node, first, last) in [(3, "0", "8191"), (4, "8192", "16383")] {
         nodes[node].text(&["CLUSTER", "ADDSLOTSRANGE", first, last])?;
     }
@@ -228,16 +214,16 @@ fn empty_nodes_get_no_seats_and_a_voter_hands_over_its_seat_at_shutdown() -> Res
             .lines()
             .find(|line| line.starts_with("cluster_raft_voter_ids"));
         Ok((0..5)
-            .filter(|at| line.is_some_and(|line| line.contains(&ids[*at])))
+            .filter(|at| line.is_some_and(|line| line.contains(nodes[*at].id())))
             .collect())
     };
     wait_until("one empty node is left to make three voters", || {
         Ok(matches!(voters(&nodes)?[..], [_, 3, 4]) && have_settled(&nodes, &[])?)
     })?;
     let empty = voters(&nodes)?[0];
-    nodes[empty].end()?;
+    nodes.terminate(empty)?;
     // Two of the three voters would now be gone if the empty node had kept its seat.
-    nodes[3].kill();
+    nodes.kill(3);
     nodes[4].text(&["ACL", "SETUSER", "ann"])?;
     ensure!(!voters(&nodes)?.contains(&empty));
     Ok(())
@@ -262,18 +248,18 @@ fn two_nodes_and_a_witness_survive_one_loss_and_one_command_recovers_from_two() 
     let primary = healthy(&nodes)?;
     let refused = nodes[primary].call(&["CLUSTER", "FAILOVER", "TAKEOVER"])?;
     ensure!(format!("{refused:?}").contains("to a replica"), "{refused:?}");
-    nodes[primary].kill();
+    nodes.kill(primary);
     check_serves(&nodes, 1)?;
-    nodes[primary].restart()?;
+    nodes.restart_on_new_port(primary)?;
     for (round, survivor_is_primary) in [(2, true), (3, false)] {
         let primary = healthy(&nodes)?;
         let survivor = if survivor_is_primary { primary } else { 3 - primary };
         let lost = [0, 3 - survivor];
-        lost.iter().for_each(|at| nodes[*at].kill());
+        lost.iter().for_each(|at| nodes.kill(*at));
         ensure!(nodes[survivor].text(&["CLUSTER", "FAILOVER", "TAKEOVER"])? == "OK");
         check_serves(&nodes, round)?;
         for at in lost {
-            nodes[at].restart()?;
+            nodes.restart_on_new_port(at)?;
             wait_until("the node that returns reports the recovery", || {
                 Ok(nodes[at]
                     .log()

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::wait::wait_until;
 use serde_json::Value;
@@ -14,7 +14,7 @@ fn answer(node: &Node, arguments: &str, input: &str) -> Result<String> {
     let mut child = Command::new(Binary::find(Role::Subject)?.path())
         .arg("cluster")
         .args(arguments.split(' '))
-        .arg(format!("--port={}", node.address()?.port()))
+        .arg(format!("--port={}", node.address().port()))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -53,10 +53,10 @@ fn assert_fails(outcome: Result<String>, reason: &str) {
 
 #[test]
 fn a_drain_needs_consent_and_outlives_the_connected_node() -> Result<()> {
-    let nodes = nodes::one_shard(1)?;
+    let nodes = Cluster::one_shard(1)?;
     let (first, second) = (&nodes[0], &nodes[1]);
     tool(first, "shape --shards 1 --replicas 1 --yes")?;
-    let drain = format!("drain {}", first.address()?);
+    let drain = format!("drain {}", first.address());
     let planned = json(first, &format!("{drain} --dry-run --yes"))?;
     assert!(
         planned["applied"] == false && planned["plan"]["steps"][0].is_object(),
@@ -65,7 +65,7 @@ fn a_drain_needs_consent_and_outlives_the_connected_node() -> Result<()> {
     assert_fails(tool(first, &drain), "Nothing was changed");
     assert_fails(answer(first, &drain, "n\n"), "Nothing was changed");
     assert_fails(
-        tool(first, &format!("{drain} {} --yes --json", second.address()?)),
+        tool(first, &format!("{drain} {} --yes --json", second.address())),
         "\"error\"",
     );
     let status = tool(first, "status")?;
@@ -81,7 +81,7 @@ fn a_drain_needs_consent_and_outlives_the_connected_node() -> Result<()> {
     assert!(tool(first, "resume --yes")?.contains("on 3 nodes"));
 
     assert!(answer(first, &drain, "y\n")?.starts_with("Done. 1 shard on 2 nodes"));
-    let removed = format!("{} has been removed", first.address()?);
+    let removed = format!("{} has been removed", first.address());
     wait_until("the event is listed", || {
         Ok(tool(second, "events")?.contains(&removed))
     })?;
@@ -91,14 +91,13 @@ fn a_drain_needs_consent_and_outlives_the_connected_node() -> Result<()> {
 
 #[test]
 fn a_dead_node_stops_an_upgrade_until_it_is_replaced() -> Result<()> {
-    let mut nodes = nodes::one_shard(1)?;
+    let mut nodes = Cluster::one_shard(1)?;
     tool(&nodes[0], "shape --shards 1 --replicas 2 --yes")?;
     let wait_until_ready =
-        |node| wait_until("an upgrade is safe", || Ok(tool(node, "upgrade-check").is_ok()));
-    let mut lost = nodes.remove(2);
+        |node: &Node| wait_until("an upgrade is safe", || Ok(tool(node, "upgrade-check").is_ok()));
     wait_until_ready(&nodes[0])?;
-    let (id, address) = (lost.text(&["CLUSTER", "MYID"])?, lost.address()?);
-    lost.kill();
+    let (id, address) = (nodes.id(2).to_owned(), nodes[2].address());
+    nodes.kill(2);
     wait_until("the node is down", || {
         Ok(tool(&nodes[0], "events")?.contains(&format!("{address} is down")))
     })?;
@@ -107,46 +106,43 @@ fn a_dead_node_stops_an_upgrade_until_it_is_replaced() -> Result<()> {
         &format!("{address} does not answer"),
     );
 
-    let new = Node::start(&[])?;
+    let new = &Cluster::single(&[])?[0];
     let done = json(
         &nodes[0],
-        &format!("replace {} {} --yes", &id[..8], new.address()?),
+        &format!("replace {} {} --yes", &id[..8], new.address()),
     )?;
     assert!(
         done["status"]["paused"] == false && !done["status"].to_string().contains(&id),
         "{done}"
     );
-    wait_until_ready(&new)
+    wait_until_ready(new)
 }
 
 #[test]
 fn errors_say_what_to_do() -> Result<()> {
-    let (node, other) = (Node::start(&[])?, Node::start(&[])?);
-    for one in [&node, &other] {
+    let (node, other) = (&Cluster::single(&[])?[0], &Cluster::single(&[])?[0]);
+    for one in [node, other] {
         one.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     }
-    assert!(tool(&node, "status")?.contains("A single failure would hurt"));
-    assert_fails(tool(&node, "upgrade-check"), "has no replica");
+    assert!(tool(node, "status")?.contains("A single failure would hurt"));
+    assert_fails(tool(node, "upgrade-check"), "has no replica");
     assert_fails(
-        tool(&node, &format!("failover {}", node.address()?)),
+        tool(node, &format!("failover {}", node.address())),
         "needs a replica",
     );
-    assert_fails(tool(&node, "add nowhere"), "Write HOST:PORT");
-    assert_fails(
-        tool(&node, &format!("add {}", other.address()?)),
-        "another cluster",
-    );
+    assert_fails(tool(node, "add nowhere"), "Write HOST:PORT");
+    assert_fails(tool(node, &format!("add {}", other.address())), "another cluster");
 
     let file = node.dir().join("password");
     std::fs::write(&file, "secret\n")?;
     node.text(&["ACL", "SETUSER", "viewer", "on", ">secret", "+cluster|status"])?;
     node.text(&["CONFIG", "SET", "requirepass", "other"])?;
-    assert_fails(tool(&node, "status"), "Use --password-file");
+    assert_fails(tool(node, "status"), "Use --password-file");
     let login = format!("--user viewer --password-file {}", file.display());
     assert_eq!(
-        json(&node, &format!("{login} status"))?["shards"][0]["slots"],
+        json(node, &format!("{login} status"))?["shards"][0]["slots"],
         16384
     );
-    assert_fails(tool(&node, &format!("rebalance --yes {login}")), "NOPERM");
+    assert_fails(tool(node, &format!("rebalance --yes {login}")), "NOPERM");
     Ok(())
 }

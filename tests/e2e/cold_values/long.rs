@@ -3,10 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -237,8 +237,8 @@ fn cleaning_moves_the_nodes_of_renamed_and_copied_lists() -> Result<()> {
 #[ignore = "slow"]
 fn a_backlog_migrates_with_its_groups() -> Result<()> {
     let maxmemory = (2 * MAXMEMORY).to_string();
-    let nodes = Nodes::start(2, &[("tier-dir", "tier"), ("maxmemory", &maxmemory)])?;
-    let (source, target) = (&mut nodes.nodes[0].connect()?, &mut nodes.nodes[1].connect()?);
+    let nodes = Cluster::one_owner(2, &[("tier-dir", "tier"), ("maxmemory", &maxmemory)])?;
+    let (source, target) = (&mut nodes[0].connect()?, &mut nodes[1].connect()?);
     ask::text(source, "XGROUP CREATE stream group 0 MKSTREAM")?;
     append(source, 0..KEYS)?;
     consume(source, 0..10)?;
@@ -258,7 +258,7 @@ fn a_backlog_migrates_with_its_groups() -> Result<()> {
     };
     let before = describe(source)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    assert_eq!(nodes.wait_for_migration(0, &name)?, "success");
     assert!(describe(target)? == before);
     for client in [source, target] {
         assert!(ask::number(client, "memory", "used_memory_peak")? < (2 * KEYS * VALUE_BYTES) as u64);

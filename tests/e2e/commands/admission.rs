@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use holdfast_tests::ask::{info, number, text};
-use holdfast_tests::nodes::one_shard;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -88,7 +88,7 @@ fn repeated_id_filters_add_up() -> Result<()> {
 
 #[test]
 fn a_cluster_replica_routes_scripts_by_their_flags_and_all_nodes_know_its_state() -> Result<()> {
-    let nodes = one_shard(1)?;
+    let nodes = Cluster::one_shard(1)?;
     let replica = nodes[1].server()?;
     let run = |flags: &str| {
         last_reply(
@@ -102,7 +102,7 @@ fn a_cluster_replica_routes_scripts_by_their_flags_and_all_nodes_know_its_state(
     )?;
     assert!(run("")?.starts_with("-MOVED"));
     assert!(last_reply(replica, &["MULTI", "SPUBLISH c m", "EXEC"])?.ends_with(":0"));
-    for node in &nodes {
+    for node in nodes.iter() {
         wait_until("the node knows both offsets", || {
             let offset = info(&mut nodes[0].connect()?, "replication", "master_repl_offset")?;
             let lines = node.call(&["CLUSTER", "SHARDS"])?.lines();

@@ -6,7 +6,6 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 /// A Unix time in ms that no test reaches.
@@ -113,13 +112,13 @@ fn replicas_and_files_have_the_same_members_and_times() -> Result<()> {
 
 #[test]
 fn a_slot_migration_keeps_members_and_times() -> Result<()> {
-    let (nodes, tags) = (Nodes::start(2, &[])?, ["{a}", "{b}"]);
-    let first = &mut nodes.nodes[0].connect()?;
+    let (nodes, tags) = (Cluster::one_owner(2, &[])?, ["{a}", "{b}"]);
+    let first = &mut nodes[0].connect()?;
     tags.iter().try_for_each(|tag| write(first, tag))?;
     let expected = state(first, &tags)?;
     let migration = nodes.migrate(0, 1, 0, 16383)?;
-    assert_eq!(nodes.wait_for_end(0, &migration)?, "success");
-    assert_eq!(state(&mut nodes.nodes[1].connect()?, &tags)?, expected);
+    assert_eq!(nodes.wait_for_migration(0, &migration)?, "success");
+    assert_eq!(state(&mut nodes[1].connect()?, &tags)?, expected);
     Ok(())
 }
 
@@ -154,10 +153,10 @@ fn a_script_over_shards_changes_the_times_in_large_sets_once() -> Result<()> {
 #[test]
 fn expiring_members_need_feature_level_2() -> Result<()> {
     let (nodes, single) = (
-        Nodes::start(1, &[("cluster-feature-level", "1")])?,
+        Cluster::one_owner(1, &[("cluster-feature-level", "1")])?,
         Server::subject()?,
     );
-    let (source, client) = (&mut single.connect()?, &mut nodes.nodes[0].connect()?);
+    let (source, client) = (&mut single.connect()?, &mut nodes[0].connect()?);
     run(source, ["SADDEX a EX 9999 MEMBERS 1 x"])?;
     let payload = source.command("DUMP a")?;
     for reply in [

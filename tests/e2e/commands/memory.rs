@@ -8,10 +8,10 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask;
 use holdfast_tests::bench::churn::{CHURNS, Churn, ENABLE_DEFRAG, Footprint, TARGET_RATIO};
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::replication::{follow, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 const MB: u64 = 1_000_000;
@@ -206,7 +206,7 @@ fn check(what: &str, server: &Server) -> Result<()> {
 
 #[test]
 fn used_memory_is_right_after_slots_have_migrated() -> Result<()> {
-    let nodes = Nodes::start(2, &[])?;
+    let nodes = Cluster::one_owner(2, &[])?;
     let mut client = nodes.client();
     let value = "v".repeat(10_000);
     for i in 0..3000 {
@@ -214,10 +214,10 @@ fn used_memory_is_right_after_slots_have_migrated() -> Result<()> {
     }
     for (from, to) in [(0, 1), (1, 0)] {
         let name = nodes.migrate(from, to, 0, 16383)?;
-        assert_eq!(nodes.wait_for_end(from, &name)?, "success");
+        assert_eq!(nodes.wait_for_migration(from, &name)?, "success");
         nodes.wait_until_empty(from)?;
         for node in [from, to] {
-            check("a migration of slots", nodes.nodes[node].server()?)?;
+            check("a migration of slots", nodes[node].server()?)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use anyhow::{Context, Result};
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
-use holdfast_tests::nodes;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -314,7 +314,7 @@ fn source_demoted_during_migrate_deletes_nothing() -> Result<()> {
 
 #[test]
 fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
-    let nodes = nodes::start(2, &[])?;
+    let nodes = Cluster::without_slots(2, &[])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     wait_until("the cluster serves", || {
         Ok(nodes[0]

@@ -8,7 +8,6 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup, slot_of};
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 use crate::persistence::backup::support::{assert_has, digest, info, reply, run, start};
@@ -128,11 +127,11 @@ fn a_server_without_bless_accepts_snapshots_and_migrated_keys() -> Result<()> {
 
 #[test]
 fn both_kinds_of_migration_keep_the_protection() -> Result<()> {
-    let nodes = Nodes::start(2, &[])?;
-    let (first, second) = (nodes.nodes[0].server()?, nodes.nodes[1].server()?);
+    let nodes = Cluster::one_owner(2, &[])?;
+    let (first, second) = (nodes[0].server()?, nodes[1].server()?);
     let (expected, slot) = (write(&mut first.connect()?, "{a}")?, slot_of(b"a"));
     assert_eq!(
-        nodes.wait_for_end(0, &nodes.migrate(0, 1, slot, slot)?)?,
+        nodes.wait_for_migration(0, &nodes.migrate(0, 1, slot, slot)?)?,
         "success"
     );
     assert_eq!(protected(&mut second.connect()?)?, expected);
@@ -183,9 +182,9 @@ fn the_standalone_port_scans_all_shards() -> Result<()> {
 
 #[test]
 fn bless_needs_feature_level_2() -> Result<()> {
-    let nodes = Nodes::start(1, &[("cluster-feature-level", "1")])?;
+    let nodes = Cluster::one_owner(1, &[("cluster-feature-level", "1")])?;
     assert_has(
-        &reply(nodes.nodes[0].server()?, "BLESS SET a NO-EVICT")?,
+        &reply(nodes[0].server()?, "BLESS SET a NO-EVICT")?,
         "needs feature level 2",
     );
     Ok(())

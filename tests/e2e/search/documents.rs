@@ -4,7 +4,6 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{digest, persistence};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup, slot_of};
-use holdfast_tests::nodes::Node;
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
@@ -187,7 +186,7 @@ fn suggestions_and_the_new_fields_need_feature_level_2() -> Result<()> {
     let mut client = source.connect()?;
     run(&mut client, "FT.SUGADD s word 1")?;
     let payload = run(&mut client, "DUMP s")?;
-    let node = Node::start(&[("cluster-feature-level", "1")])?;
+    let node = &Cluster::single(&[("cluster-feature-level", "1")])?[0];
     let mut client = node.connect()?;
     run(&mut client, "CLUSTER ADDSLOTSRANGE 0 16383")?;
     wait_until("the node serves", || Ok(client.command("GET key")?.is_null()))?;

@@ -5,10 +5,10 @@ use std::ops::Range;
 use anyhow::{Context, Result};
 use holdfast_tests::ask::{digest, persistence};
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::vectors::Embeddings;
 use holdfast_tests::wait::wait_until;
 
@@ -112,13 +112,13 @@ fn a_replica_builds_the_same_graph() -> Result<()> {
 
 #[test]
 fn a_slot_migration_moves_the_graph() -> Result<()> {
-    let cluster = Nodes::start(2, &[])?;
-    let source = &mut cluster.nodes[0].connect()?;
+    let cluster = Cluster::one_owner(2, &[])?;
+    let source = &mut cluster[0].connect()?;
     write(source, 0..100)?;
     let expected = payloads(source)?;
     let migration = cluster.migrate(0, 1, 0, 16383)?;
-    assert_eq!(cluster.wait_for_end(0, &migration)?, "success");
-    let target = &mut cluster.nodes[1].connect()?;
+    assert_eq!(cluster.wait_for_migration(0, &migration)?, "success");
+    let target = &mut cluster[1].connect()?;
     wait_until("the target serves the slots", || {
         Ok(!target.command("VCARD q8")?.is_error())
     })?;

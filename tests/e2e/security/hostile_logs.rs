@@ -6,10 +6,10 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::replication::{FakePrimary, follow, small_rdb};
 use holdfast_tests::reply::{Reply, encode_command};
 use holdfast_tests::server::{Options, Server};
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::{wait_until, wait_within};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
@@ -146,27 +146,22 @@ fn no_command_in_the_append_only_file_stops_the_server() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn no_command_of_a_slot_migration_stops_its_target() -> Result<()> {
-    let mut nodes = Nodes::start(2, &[("cluster-slot-migration-max-rate", "1kb")])?;
-    let mut source = nodes.nodes[0].connect()?;
+    let mut nodes = Cluster::one_owner(2, &[("cluster-slot-migration-max-rate", "1kb")])?;
+    let mut source = nodes[0].connect()?;
     for i in 0..100 {
         source.call(&["SET", &format!("{{a}}{i}"), &"v".repeat(1000)])?;
     }
     // The low rate limit keeps this migration running until the test ends.
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    let mut target = nodes.nodes[1].connect()?;
+    let mut target = nodes[1].connect()?;
     let commands = commands(&mut target)?;
     for words in commands.iter().step_by(4).chain(&commands[..HARMFUL.len()]) {
-        let mut session = nodes.nodes[1].connect()?;
+        let mut session = nodes[1].connect()?;
         let begun = wait_within(std::time::Duration::from_secs(60), "the target listens", || {
             let reply = session.call(&["CLUSTER", "SYNCSLOTS", "BEGIN", &name])?;
             Ok((reply == Reply::ok()).then_some(()))
         });
-        begun.with_context(|| {
-            format!(
-                "before {words:?}: {}",
-                nodes.nodes[1].server().map(Server::log).unwrap_or_default()
-            )
-        })?;
+        begun.with_context(|| format!("before {words:?}: {}", nodes[1].log()))?;
         session.send(words)?;
         session.send(&["CLUSTER", "SYNCSLOTS", "ACK", "1"])?;
         let pong = target
@@ -174,5 +169,5 @@ fn no_command_of_a_slot_migration_stops_its_target() -> Result<()> {
             .with_context(|| format!("after {words:?}"))?;
         ensure!(pong.text() == Some("PONG"), "{words:?}: {pong:?}");
     }
-    nodes.nodes[1].server.take().context("it runs")?.terminate()
+    nodes.terminate(1)
 }

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup, slot_of};
-use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::wait::wait_until;
 
@@ -223,12 +222,12 @@ fn a_reshard_is_invisible() -> Result<()> {
 fn a_second_shard_changes_nothing_for_clients() -> Result<()> {
     let port = free_port()?;
     let (first, second) = (
-        Node::start(&[("standalone-port", &port.to_string())])?,
-        Node::start(&[("cluster-databases", "16")])?,
+        &Cluster::single(&[("standalone-port", &port.to_string())])?[0],
+        &Cluster::single(&[("cluster-databases", "16")])?[0],
     );
     let admin = &mut first.connect()?;
     expect(admin, &[("CLUSTER ADDSLOTSRANGE 0 16383", "+OK")])?;
-    nodes::meet(&first, &second)?;
+    first.meet(second)?;
     let id = second.text(&["CLUSTER", "MYID"])?;
     wait_until("the nodes know each other", || {
         Ok(first.text(&["CLUSTER", "NODES"])?.contains(&id))

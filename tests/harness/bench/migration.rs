@@ -9,9 +9,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::{Effort, Spread};
 use crate::client::Client;
+use crate::cluster::migration::rows;
 use crate::cluster::{Cluster, Setup, tags};
 use crate::server::Role;
-use crate::slots::rows;
 
 /// Number of slots that redis-cli assigns to the first of three primaries.
 const SLOTS: u16 = 5461;

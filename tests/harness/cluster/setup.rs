@@ -102,6 +102,28 @@ impl Setup {
         }
     }
 
+    /// Configures `count` Holdfast primaries without replicas, on loopback.
+    pub fn nodes(count: usize, formation: Formation, directives: &[(&str, &str)]) -> Setup {
+        let setup = Setup {
+            primaries: count,
+            replicas: 0,
+            formation,
+            ..Setup::new(Role::Subject)
+        };
+        directives
+            .iter()
+            .fold(setup, |setup, (name, value)| setup.directive(name, value))
+    }
+
+    /// Configures a Holdfast primary with all slots, its replica, and `spares` empty nodes, in this order.
+    pub fn one_shard(spares: usize, directives: &[(&str, &str)]) -> Setup {
+        Setup {
+            replicas: 1,
+            spares,
+            ..Setup::nodes(1, Formation::Assigned, directives)
+        }
+    }
+
     /// Returns the number of nodes at the start.
     pub fn node_count(&self) -> usize {
         self.primaries * (1 + self.replicas) + self.spares

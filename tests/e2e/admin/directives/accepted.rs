@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use holdfast_tests::ask::text;
-use holdfast_tests::nodes::Node;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Options, Role, Server};
 
 use super::{log_line, start};
@@ -90,16 +90,16 @@ fn config_set_warns_about_an_ignored_directive_and_refuses_an_unsupported_one() 
 
 #[test]
 fn the_arguments_of_the_valkey_operator_are_accepted() -> Result<()> {
-    let mut node = Node::start(&[
+    let mut nodes = Cluster::single(&[
         ("primaryuser", "replication"),
         ("primaryauth", "secret"),
         ("shutdown-on-sigterm", "failover"),
     ])?;
     assert_eq!(
-        node.call(&["CONFIG", "GET", "masterauth"])?.lines()[2].trim(),
+        nodes[0].call(&["CONFIG", "GET", "masterauth"])?.lines()[2].trim(),
         "\"secret\""
     );
-    node.end()
+    nodes.terminate(0)
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use holdfast_tests::ask::{info, persistence, text};
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Binary, Options, Role};
 use holdfast_tests::wait::wait_until;
 
@@ -132,7 +132,7 @@ fn flushall_cancels_a_background_save() -> Result<()> {
 
 #[test]
 fn a_safe_shutdown_fails_without_a_replica() -> Result<()> {
-    let node = Node::start(&[])?;
+    let node = &Cluster::single(&[])?[0];
     node.text(&["CLUSTER", "ADDSLOTS", "1"])?;
     assert!(node.call(&["SHUTDOWN", "SAFE"])?.is_error());
     assert!(node.call(&["SHUTDOWN", "SAFE", "FAILOVER"])?.is_error());
@@ -145,7 +145,7 @@ fn a_safe_shutdown_fails_without_a_replica() -> Result<()> {
 
 #[test]
 fn shutdown_failover_promotes_the_replica() -> Result<()> {
-    let nodes = nodes::one_shard(1)?;
+    let nodes = Cluster::one_shard(1)?;
     // Retry, because SHUTDOWN SAFE fails until the replica is in sync and can take over.
     wait_until("the primary exits", || {
         Ok(nodes[0].call(&["SHUTDOWN", "NOW", "SAFE", "FAILOVER"]).is_err())

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::ports::free_port;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::WAIT_TIMEOUT;
@@ -62,8 +62,8 @@ impl OpensslFiles {
             .directive("tls-ca-cert-file", &self.path("trusted", "crt"))
     }
 
-    fn node(&self, name: &str) -> Result<Node> {
-        Node::start(&[
+    fn node(&self, name: &str) -> Result<Cluster> {
+        Cluster::single(&[
             ("tls-cluster", "yes"),
             ("tls-auth-clients", "no"),
             ("tls-cert-file", &self.path(name, "crt")),
@@ -227,13 +227,13 @@ fn a_key_loads_or_the_error_says_what_to_change() -> Result<()> {
 #[ignore = "needs openssl"]
 fn the_bus_uses_reloaded_certificates() -> Result<()> {
     let files = OpensslFiles::new("")?;
-    let first = files.node("leaf")?;
+    let first = &files.node("leaf")?[0];
     files.shell("self_signed new; cp new.crt trusted.crt; issue leaf new")?;
     first.text(&["CONFIG", "SET", "tls-cert-file", &files.path("leaf", "crt")])?;
     // The second node trusts only the new CA. To join, each node connects to the other, so the first node must use its
     // new certificate both as a client and as a server.
-    let second = files.node("new")?;
-    nodes::meet(&first, &second)?;
+    let second = &files.node("new")?[0];
+    first.meet(second)?;
     assert_eq!(second.text(&["ACL", "SETUSER", "ann"])?, "OK");
     // The bus requires a certificate despite `tls-auth-clients no`.
     let port = first.bus_port();

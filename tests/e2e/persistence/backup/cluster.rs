@@ -3,19 +3,17 @@
 use anyhow::Result;
 use holdfast_tests::ask;
 use holdfast_tests::cluster::{Cluster, Setup};
-use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::server::Server;
 use holdfast_tests::wait::wait_until;
 
 use super::support::*;
 
 /// Starts a cluster of `count` nodes. Node `i` gets the slots in `ranges[i]`. Any further nodes get no slots.
-pub fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Vec<Node>> {
-    let nodes = nodes::start(
+pub fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Cluster> {
+    let nodes = Cluster::without_slots(
         count,
         &[
             ("backup-destination", destination),
-            ("repl-diskless-sync-delay", "0"),
             // Use a long timeout, so that high CPU load on the test machine does not trigger a failover.
             ("cluster-failover-time", "5000"),
             ("cluster-databases", "2"),
@@ -25,7 +23,7 @@ pub fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Vec<N
     for (node, range) in nodes.iter().zip(ranges) {
         run(node.server()?, &[&format!("CLUSTER ADDSLOTSRANGE {range}")])?;
     }
-    for node in &nodes {
+    for node in nodes.iter() {
         wait_for_reply(node.server()?, "CLUSTER INFO", "cluster_state:ok")?;
     }
     Ok(nodes)
@@ -71,7 +69,7 @@ fn every_node_refuses_clients_during_a_restore() -> Result<()> {
     let (_dir, path) = directory()?;
     let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
     run(nodes[0].server()?, &[SET_MARKER])?;
-    for node in &nodes {
+    for node in nodes.iter() {
         wait_for_reply(node.server()?, "SCAN 0", INCOMPLETE)?;
     }
     Ok(())
@@ -169,7 +167,7 @@ fn slots_that_move_are_backed_up_once() -> Result<()> {
     let (_third, path_of_three) = directory()?;
     let three = cluster(3, &["0 99", "100 12000", "12001 16383"], &path_of_three)?;
     restore(&path, three[1].server()?, &[])?;
-    for node in &three {
+    for node in three.iter() {
         run(node.server()?, &["SCAN 0"])?;
     }
     back_up(three[2].server()?)?;
@@ -180,10 +178,10 @@ fn slots_that_move_are_backed_up_once() -> Result<()> {
 fn backups_and_the_schedule_survive_a_failover() -> Result<()> {
     let (dir, path) = directory()?;
     let mut nodes = cluster(3, &["0 8000", "8001 16383"], &path)?;
-    nodes[2].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    nodes[2].text(&["CLUSTER", "REPLICATE", nodes[0].id()])?;
     wait_for_reply(nodes[2].server()?, "INFO replication", "master_link_status:up")?;
     let expected = fill(nodes[2].server()?)?;
-    for node in &nodes {
+    for node in nodes.iter() {
         run(node.server()?, &["CONFIG SET backup-interval 2000000000"])?;
     }
     wait_for_reply(nodes[0].server()?, "INFO persistence", "backup_last_status:ok")?;
@@ -192,7 +190,7 @@ fn backups_and_the_schedule_survive_a_failover() -> Result<()> {
     run(nodes[1].server()?, &["HF.BACKUP START"])?;
     wait_for_snapshot(nodes[0].server()?)?;
     wait_for_reply(nodes[0].server()?, "CLUSTER INFO", "cluster_in_sync_replicas:1")?;
-    nodes[0].kill();
+    nodes.kill(0);
     assert_complete(nodes[1].server()?, &path, &expected)?;
     wait_for_reply(nodes[2].server()?, "INFO persistence", "backup_last_status:ok")?;
     assert_eq!(
@@ -210,7 +208,7 @@ fn restore_is_incomplete_until_the_replicas_have_the_keys() -> Result<()> {
     run(&source, &["DEBUG POPULATE 100", "HF.BACKUP START WAIT"])?;
     let nodes = cluster(2, &["0 16383"], &path)?;
     let (primary, replica) = (nodes[0].server()?, nodes[1].server()?);
-    nodes[1].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    nodes[1].text(&["CLUSTER", "REPLICATE", nodes[0].id()])?;
     wait_for_reply(primary, "CLUSTER INFO", "cluster_in_sync_replicas:1")?;
     // The replica stays a live member, but cannot connect to its primary.
     run(

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Setup};
-use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::cluster::{Cluster, Node, Setup};
 use holdfast_tests::server::Server;
 use holdfast_tests::wait::wait_until;
 
@@ -212,20 +211,20 @@ fn shards_may_be_added_removed_and_flushed() -> Result<()> {
     wait_for_reply(second, "EXISTS {b}1", ":1")?;
     let backups = count_backups(&path)?;
 
-    let added = Node::start(&[
+    let added = &Cluster::single(&[
         ("backup-destination", &path),
         ("backup-log-interval", "1"),
         ("cluster-databases", "2"),
         ("cluster-failover-time", "5000"),
-    ])?;
-    nodes::meet(&nodes[1], &added)?;
+    ])?[0];
+    nodes[1].meet(added)?;
     let third = added.server()?;
     wait_for_reply(third, "CLUSTER INFO", "cluster_state:ok")?;
     archived(&[third])?;
-    migrate(first, "4001 8000", &added)?;
+    migrate(first, "4001 8000", added)?;
     wait_for_reply(third, "INCR c", ":2")?;
     let moved_at = now()?.to_string();
-    nodes[0].end()?;
+    nodes.terminate(0)?;
     let second = nodes[1].server()?;
     wait_for_reply(second, "INCR {b}1", ":2")?;
     let before_flush = archived(&[second, third])?.to_string();

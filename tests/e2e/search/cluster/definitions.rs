@@ -5,7 +5,6 @@ use holdfast_tests::ask::number;
 use holdfast_tests::cluster::{Cluster, FAULT_TIMEOUT, Setup};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Server;
-use holdfast_tests::slots::Nodes;
 use holdfast_tests::wait::wait_until;
 
 use super::shop::{ask, connect, expect_ok, keys, routed, words};
@@ -95,8 +94,8 @@ fn changes_through_any_primary_apply_to_all() -> Result<()> {
 
 #[test]
 fn a_new_node_gets_the_definitions_and_removed_slots_leave_the_index() -> Result<()> {
-    let mut cluster = Nodes::start(1, &[])?;
-    let mut first = cluster.nodes[0].connect()?;
+    let mut cluster = Cluster::one_owner(1, &[])?;
+    let mut first = cluster[0].connect()?;
     first.command("FT.CREATE idx SCHEMA t TEXT")?;
     for key in ["{3560}a", "{3560}b", "c"] {
         first.call(&["HSET", key, "t", "sofa"])?;
@@ -109,8 +108,9 @@ fn a_new_node_gets_the_definitions_and_removed_slots_leave_the_index() -> Result
         "the only primary needs no other node"
     );
 
-    let late = cluster.add(&[], &[])?;
-    let mut late = cluster.nodes[late].connect()?;
+    let late = cluster.add_node(&[])?;
+    cluster.join(late)?;
+    let mut late = cluster[late].connect()?;
     wait_until("the new node answers", || Ok(late.command(search)? == count(3)))?;
     assert_eq!(first.command("CLUSTER FLUSHSLOT 0")?, Reply::ok());
     assert_eq!(late.command(search)?, count(1));
@@ -119,17 +119,16 @@ fn a_new_node_gets_the_definitions_and_removed_slots_leave_the_index() -> Result
 
 #[test]
 fn a_restarted_node_uses_its_saved_graphs() -> Result<()> {
-    let mut cluster = Nodes::start(1, &[])?;
-    let node = &mut cluster.nodes[0];
-    let mut client = node.connect()?;
+    let mut cluster = Cluster::one_owner(1, &[])?;
+    let mut client = cluster[0].connect()?;
     client.command("FT.CREATE idx SCHEMA v VECTOR HNSW 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2")?;
     for n in 10..90 {
         assert_eq!(client.command(&format!("HSET {n} v {n}"))?, Reply::Integer(1));
     }
     assert_eq!(client.command("SAVE")?, Reply::ok());
-    node.kill();
-    node.restart()?;
-    let mut client = node.connect()?;
+    cluster.kill(0);
+    cluster.restart_node(0)?;
+    let mut client = cluster[0].connect()?;
     wait_until("the graphs are restored", || {
         Ok(number(&mut client, "search", "search_restored_vectors")? == 80)
     })
