@@ -326,9 +326,12 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
 }
 
 /// Returns the data of a database for a server command that only reads it. Expired keys are treated as in any other
-/// read. The caller must be inside a [`Change`].
+/// read, but are not deleted during a load. The caller must be inside a [`Change`].
 pub fn data_to_read<'a, 'k>(w: &'a mut Worker, locked: &'a mut Locked<'k>, db: u32) -> Data<'a, 'k> {
-    let on_expired = expired_key_policy(w, false);
+    let on_expired = match w.engine.is_loading() {
+        true => OnExpired::Hide,
+        false => expired_key_policy(w, false),
+    };
     let mut data = w.data(locked, db);
     data.on_expired = on_expired;
     data
@@ -516,8 +519,8 @@ pub fn evict(w: &mut Worker) -> Result<Freed, NoVictim> {
     Ok(freed)
 }
 
-/// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, or while clients are
-/// paused.
+/// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, during a load, or while
+/// clients are paused.
 pub fn may_expire(w: &Worker) -> bool {
     !w.settings.import_mode && !w.engine.role.is_replica() && !w.engine.is_frozen_at(w.steady_ms)
 }

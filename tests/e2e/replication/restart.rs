@@ -226,6 +226,87 @@ fn replicas_resume_after_primary_restarts_from_aof() -> Result<()> {
     Ok(())
 }
 
+/// Returns options with which an AOF of `commands` commands loads in a second. The periodic jobs run many times
+/// meanwhile.
+fn with_slow_load(dir: &Path, commands: u32) -> Options {
+    with_log(dir)
+        .directive("key-load-delay", &(1_000_000 / commands).to_string())
+        .directive("hz", "100")
+}
+
+/// A key that is evicted during the load would stay on the replica, because the log starts only after the load.
+#[test]
+fn replicas_receive_the_evictions_of_a_primary_that_starts_above_maxmemory() -> Result<()> {
+    let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
+    let primary = Server::start(Role::Subject, &with_log(dir.path()))?;
+    let replica = Server::start(Role::Subject, &options())?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    let mut client = primary.connect()?;
+    // The loader reports its memory use only after a batch of commands, so the file must have several batches.
+    for i in 0..2000 {
+        client.command(&format!("SETRANGE k{i} 16000 v"))?;
+    }
+    wait_for_sync(&primary, &replica)?;
+    primary.terminate()?;
+
+    let too_small = with_slow_load(dir.path(), 2000)
+        .directive("maxmemory", "16mb")
+        .directive("maxmemory-policy", "allkeys-lru");
+    let primary = Server::start(Role::Subject, &too_small)?;
+    wait_until("keys are evicted", || Ok(stat(&primary, "evicted_keys")? > 0))?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    assert_same(&primary, &replica)?;
+    assert_eq!(stat(&primary, "sync_full")?, 0, "{}", primary.log());
+    Ok(())
+}
+
+/// Scenario: the TTLs in an AOF have passed, and later commands in the same file remove some of them. Neither the
+/// periodic jobs nor DEBUG, which is allowed during a load, may delete the keys in between.
+#[test]
+fn nothing_expires_while_a_primary_loads_its_aof() -> Result<()> {
+    let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
+    let primary = Server::start(Role::Subject, &with_log(dir.path()))?;
+    let replica = Server::start(Role::Subject, &options())?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    let mut client = primary.connect()?;
+    client.command("DEBUG SET-ACTIVE-EXPIRE 0")?;
+    let deadline_ms = now_ms() + 2000;
+    let mut lines = vec![
+        format!("SET expired v PXAT {deadline_ms}"),
+        format!("SET kept v PXAT {deadline_ms}"),
+        format!("HSETEX hash PXAT {deadline_ms} FIELDS 1 kept v"),
+    ];
+    lines.extend((0..100).map(|i| format!("SET k{i} v")));
+    lines.extend(["PERSIST kept", "HPERSIST hash FIELDS 1 kept"].map(str::to_owned));
+    let words = |line: &String| line.split(' ').map(str::to_owned).collect();
+    client.pipeline(&lines.iter().map(words).collect::<Vec<Vec<String>>>())?;
+    wait_for_sync(&primary, &replica)?;
+    primary.terminate()?;
+    wait_until("the TTLs have passed", || Ok(now_ms() > deadline_ms))?;
+
+    let mut primary = Server::launch(Role::Subject, &with_slow_load(dir.path(), 100))?;
+    wait_until("the load is complete", || {
+        let Ok(mut client) = primary.connect() else {
+            return Ok(false);
+        };
+        client.command("DEBUG DIGEST-VALUE kept")?;
+        Ok(info(&mut client, "persistence", "loading")? == "0")
+    })?;
+    primary.wait_until_ready()?;
+    let mut client = primary.connect()?;
+    assert_eq!(client.command("EXISTS kept")?, Reply::Integer(1));
+    assert_eq!(client.command("HEXISTS hash kept")?, Reply::Integer(1));
+    assert_eq!(client.command("EXISTS expired")?, Reply::Integer(0));
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    assert_same(&primary, &replica)?;
+    assert_eq!(stat(&primary, "sync_full")?, 0, "{}", primary.log());
+    Ok(())
+}
+
 #[test]
 #[ignore = "needs redis-check-aof"]
 fn modified_aof_prevents_partial_resync() -> Result<()> {

@@ -116,8 +116,11 @@ impl Engine {
         steady_ms < self.pauses.until_ms.load(Ordering::Acquire) || self.has_write_pause()
     }
 
-    /// Returns `true` if expiry and eviction are suspended. They are suspended while clients are paused, and while a
-    /// cluster primary has no lease.
+    /// Returns `true` if expiry and eviction are suspended. They are suspended while data is being loaded, while
+    /// clients are paused, and while a cluster primary has no lease.
+    ///
+    /// A deletion during a load would reach neither the AOF nor the replicas, because the log starts after the load.
+    /// Later commands in the AOF may also still need the key, for example to extend its TTL.
     ///
     /// A primary without a lease may already have been replaced. If it deleted keys, its log would diverge from the new
     /// primary's log, and it would need a full resynchronization.
@@ -126,7 +129,7 @@ impl Engine {
             let cluster = self.routing.get();
             cluster.is_some_and(|cluster| !cluster.plane().is_lease_valid())
         };
-        self.is_paused_at(steady_ms) || has_no_lease()
+        self.is_loading() || self.is_paused_at(steady_ms) || has_no_lease()
     }
 
     /// Returns `true` if a pause is active or writers are being throttled.
