@@ -19,6 +19,7 @@ mod replication;
 mod search;
 mod security;
 mod standalone_port;
+mod swarm;
 mod time_series;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

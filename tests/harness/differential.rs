@@ -103,7 +103,7 @@ pub struct Servers {
 enum Subject {
     Single(Server),
     /// A primary and a replica that forwards to it, or several primaries.
-    Forwarding(Cluster),
+    Forwarding(Box<Cluster>),
 }
 
 impl Subject {
@@ -141,7 +141,7 @@ impl Servers {
                 );
                 let setup = Setup::standalone(config.shards, usize::from(config.shards == 1))
                     .directive("threads", &config.threads.to_string());
-                Subject::Forwarding(Cluster::start(setup)?)
+                Subject::Forwarding(Box::new(Cluster::start(setup)?))
             }
             None => Subject::Single(situation.start(Role::Subject, options)?),
             Some((name, value)) => {

@@ -8,7 +8,7 @@
 //! LIST gets the same key for all its arguments. Most of those commands reply with an error. [`products`] has
 //! templates for search, JSON, vector sets, arrays, filters and sketches.
 
-mod lines;
+pub(crate) mod lines;
 mod measure;
 mod products;
 

@@ -16,6 +16,8 @@
 //! - [`oracles`]: recorded replies of the real servers
 //! - [`page`]: running the commands in documentation pages
 //! - [`rdb_file`]: hand-built RDB files of any Redis version
+//! - [`swarm`]: random combinations of shapes, settings, workloads, operations and faults
+//! - [`cgroup`], [`tls`]: limits of memory and CPU; certificates
 //! - [`torture`]: killing servers under load
 //! - [`relay`]: TCP connections that a test can cut
 //! - [`replication`]: primaries, replicas and a misbehaving fake primary
@@ -28,6 +30,8 @@
 
 pub mod ask;
 pub mod bench;
+mod calls;
+pub mod cgroup;
 pub mod client;
 pub mod clocks;
 pub mod cluster;
@@ -44,6 +48,7 @@ pub mod machine_lock;
 pub mod namespaces;
 pub mod oracles;
 pub mod page;
+mod pipelines;
 pub mod ports;
 pub mod power;
 pub mod rdb_file;
@@ -53,6 +58,7 @@ pub mod reply;
 pub mod resync;
 pub mod sentinel;
 pub mod server;
+pub mod swarm;
 pub mod tls;
 pub mod torture;
 pub mod transcript;

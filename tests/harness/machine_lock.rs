@@ -12,7 +12,8 @@ use nix::fcntl::{Flock, FlockArg};
 /// Fails if the file cannot be created in the temporary directory.
 pub fn acquire(name: &str) -> Result<Flock<File>> {
     let user = nix::unistd::getuid();
-    let path = std::env::temp_dir().join(format!("holdfast-tests-{user}-{name}.lock"));
+    // Ignore TMPDIR, because each run of the swarm has its own.
+    let path = std::path::Path::new("/tmp").join(format!("holdfast-tests-{user}-{name}.lock"));
     let file = File::options()
         .read(true)
         .write(true)

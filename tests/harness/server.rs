@@ -447,7 +447,8 @@ fn is_suspended(pid: u32) -> Result<bool> {
         };
         // Parse from the right, because the state comes after the thread name and that name may contain any character.
         let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
-        if state != Some('T') {
+        // A stopped thread that is being traced has the state `t`.
+        if !matches!(state, Some('T' | 't')) {
             return Ok(false);
         }
     }

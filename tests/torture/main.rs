@@ -7,6 +7,7 @@ mod differential;
 mod failover;
 mod resync;
 mod sentinel;
+mod swarm;
 
 use clap::Parser;
 
@@ -20,6 +21,7 @@ enum Torture {
     Failover(failover::Arguments),
     Resync(resync::Arguments),
     Sentinel(sentinel::Arguments),
+    Swarm(swarm::Arguments),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -30,5 +32,6 @@ fn main() -> anyhow::Result<()> {
         Torture::Failover(arguments) => failover::main(arguments),
         Torture::Resync(arguments) => resync::main(arguments),
         Torture::Sentinel(arguments) => sentinel::main(arguments),
+        Torture::Swarm(arguments) => swarm::main(arguments),
     }
 }

@@ -250,7 +250,7 @@ fn parse(range: &Reply) -> Option<(u16, u16, SocketAddr)> {
 }
 
 /// Parses the target of a MOVED or ASK error. The flag is `true` for ASK.
-pub(super) fn redirection(reply: &Reply) -> Option<(bool, SocketAddr)> {
+pub(crate) fn redirection(reply: &Reply) -> Option<(bool, SocketAddr)> {
     let Reply::Error(text) = reply else { return None };
     let mut words = std::str::from_utf8(text).ok()?.split(' ');
     let ask = match words.next()? {

@@ -19,10 +19,10 @@ use super::{Cluster, Setup};
 use crate::faults::{self, Failing};
 use crate::power::{Disk, HungDisk};
 use crate::server::copy_folder;
-use crate::wait::{poll_until, wait_for, wait_until};
+use crate::wait::{Pauses, wait_for, wait_until};
 
 /// A part of what a server logs after a panic, also if that ends only a connection or a job.
-const PANIC: &str = "panicked";
+const PANIC: &str = "Panic: ";
 
 /// A cluster whose nodes can fail. Field order matters: a process cannot end while its disk hangs, and must end before
 /// its disk is unmounted.
@@ -106,20 +106,26 @@ impl Machines {
         Ok(!running.is_empty())
     }
 
-    /// Sends SIGTERM to the nodes at the same moment, and waits until they have ended. Kills those that still run after
-    /// `timeout`. Returns how each has ended, or `None` if it had to be killed.
-    pub fn shut_down(&mut self, nodes: &[usize], timeout: Duration) -> Result<Vec<Option<ExitStatus>>> {
+    /// Sends SIGTERM to the nodes at the same moment, and waits until they have ended. Kills those that still run when
+    /// it `is_late`. Returns how each has ended, or `None` if it had to be killed.
+    pub fn shut_down(
+        &mut self,
+        nodes: &[usize],
+        is_late: impl Fn() -> bool,
+    ) -> Result<Vec<Option<ExitStatus>>> {
         for &node in nodes {
             self.begin(Condition::Killed(node));
             self.cluster.signal(node, Signal::SIGTERM)?;
         }
-        let deadline = Instant::now() + timeout;
         let mut statuses = Vec::new();
         for &node in nodes {
             let server = self.cluster.nodes[node].server.as_mut();
             let server = server.context("the node was killed")?;
-            let left = deadline.saturating_duration_since(Instant::now());
-            statuses.push(poll_until(left, || server.exit_status())?);
+            let mut pauses = Pauses::default();
+            while server.is_running()? && !is_late() {
+                pauses.rest();
+            }
+            statuses.push(server.exit_status()?);
             self.remove_process(node);
         }
         Ok(statuses)
@@ -190,8 +196,9 @@ impl Machines {
             .try_for_each(|node| self.disks[*node].discard_unsynced())
     }
 
-    pub fn has_old_copy(&self, node: usize) -> bool {
-        node < self.old_copies.len()
+    /// Returns the copy of a node's directory that [`Machines::copy_disks`] has made.
+    pub fn old_copy(&self, node: usize) -> Option<&Path> {
+        self.old_copies.get(node).map(TempDir::path)
     }
 
     /// Copies the directory of each node. The node is stopped meanwhile, so the copy is like a snapshot of its volume.

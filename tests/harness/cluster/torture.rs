@@ -10,7 +10,7 @@
 //! admin.rs     runs failovers, migrations and membership changes
 //!
 //! Only with clients on standalone ports:
-//! interruptions.rs  judges errors and closed connections     pipelines.rs  checks the order of pipelines
+//! interruptions.rs  judges errors and closed connections
 //! ```
 
 mod admin;
@@ -18,7 +18,6 @@ mod caller;
 mod groups;
 mod interruptions;
 mod nemesis;
-mod pipelines;
 mod plan;
 mod probes;
 mod report;

@@ -10,7 +10,7 @@
 //! - `key:same` is a list with `{n}` copies of the element `string`.
 
 /// Templates of non-blocking commands.
-pub(super) const LINES: &[&str] = &[
+pub(crate) const LINES: &[&str] = &[
     "DEL [key:string]",
     "UNLINK [key:string]",
     "EXISTS [key:string]",

@@ -79,6 +79,14 @@ impl Transcript {
         Ok(transcripts)
     }
 
+    /// Returns the commands that the transcript sends, on any connection.
+    pub fn commands(&self) -> impl Iterator<Item = &Vec<Vec<u8>>> {
+        self.steps.iter().filter_map(|step| match &step.action {
+            Action::Send(command) => Some(command),
+            Action::Read => None,
+        })
+    }
+
     /// Parses a transcript. `name` identifies it in messages.
     ///
     /// # Errors

@@ -11,15 +11,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use super::interruptions::{Interruption, Symptom};
+use crate::calls::{CallStyle, GROUP_SLOTS, store_result, words};
 use crate::client::Client;
+use crate::cluster::Connect;
 use crate::cluster::client::redirection;
 use crate::cluster::timeline::Period;
-use crate::cluster::{Connect, tags};
-use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
+use crate::history::{CallOutcome, ClientOperation, RecordedCall};
 use crate::reply::Reply;
 
-/// The hash slots that hold the test keys. Each primary initially owns two of these slots.
-pub(super) const GROUP_SLOTS: [u16; 6] = [1000, 6000, 11000, 4000, 9000, 14000];
 const MAX_REDIRECTS: usize = 5;
 /// Error codes that guarantee that the server did not run the command.
 const REFUSALS: [&str; 7] = [
@@ -31,15 +30,6 @@ const REFUSALS: [&str; 7] = [
     "READONLY",
     "TRYAGAIN",
 ];
-/// A script that appends `ARGV[i]` to the list `KEYS[i]`, or reads that list if the argument is empty.
-const SCRIPT: &str = "local results = {} for i, key in ipairs(KEYS) do \
-    results[i] = ARGV[i] == '' and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, ARGV[i]) \
-    end return results";
-/// Like [`SCRIPT`], but all keys after the first are at the start of `ARGV`.
-const SCRIPT_WITH_UNDECLARED_KEYS: &str = "local results, count = {}, (#ARGV + 1) / 2 for i = 1, count do \
-    local key, value = KEYS[i] or ARGV[i - 1], ARGV[count - 1 + i] \
-    results[i] = value == '' and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, value) \
-    end return results";
 
 /// A client that records its calls. It is a cluster client unless it has an entry node.
 pub(super) struct RecordingClient {
@@ -58,12 +48,7 @@ pub(super) struct RecordingClient {
     pub timeout: Duration,
     /// Number of replicas that WAIT must confirm after each write.
     pub wait_for_replicas: Option<i64>,
-    /// True if transactions are sent as scripts instead of MULTI/EXEC.
-    pub uses_scripts: bool,
-    /// True if the client sends BLPOP instead of LPOP.
-    pub blocks: bool,
-    /// See [`super::TortureSettings::tears_transactions`].
-    pub tears_transactions: bool,
+    pub style: CallStyle,
 }
 
 impl RecordingClient {
@@ -79,9 +64,7 @@ impl RecordingClient {
             interruptions: Vec::new(),
             timeout: Duration::from_secs(5),
             wait_for_replicas: None,
-            uses_scripts: false,
-            blocks: false,
-            tears_transactions: false,
+            style: CallStyle::default(),
         }
     }
 
@@ -117,12 +100,12 @@ impl RecordingClient {
         let group = operation.object().group;
         let (mut is_asking, mut node) = (false, self.owners[group]);
         for _ in 0..MAX_REDIRECTS {
-            let mut commands = self.commands(operation);
+            let mut commands = self.style.commands(operation);
             if is_asking {
                 commands.insert(0, words("ASKING"));
             }
             let mut replies = self.exchange(node, &commands)?;
-            if self.tears_transactions && replies.len() > 1 && !replies.iter().any(Reply::is_error) {
+            if self.style.tears_transactions && replies.len() > 1 && !replies.iter().any(Reply::is_error) {
                 return Ok(Reply::Array(replies));
             }
             if let Some(reply) = replies.pop_if(|reply| !reply.is_error()) {
@@ -193,76 +176,6 @@ impl RecordingClient {
                 text,
             }));
     }
-
-    fn commands(&self, operation: &ClientOperation) -> Vec<Vec<String>> {
-        let line = match operation {
-            ClientOperation::Lists(steps) => return self.list_commands(steps),
-            ClientOperation::Write(id, value) => format!("SET {} {value}", key("register", *id)),
-            ClientOperation::Read(id, _) => format!("GET {}", key("register", *id)),
-            ClientOperation::Increment(id, _) => format!("INCR {}", key("counter", *id)),
-            ClientOperation::Count(id, _) => format!("GET {}", key("counter", *id)),
-            ClientOperation::Push(id, value) => format!("RPUSH {} {value}", key("queue", *id)),
-            // Nothing is ever pushed to the first key, which is in another slot.
-            ClientOperation::Pop(id, _) if self.entry.is_some() && self.uses_scripts => {
-                let group = (id.group + 1) % GROUP_SLOTS.len();
-                format!(
-                    "BLPOP {} {} 0.2",
-                    key("empty", ObjectId { group, ..*id }),
-                    key("queue", *id)
-                )
-            }
-            ClientOperation::Pop(id, _) if self.blocks => format!("BLPOP {} 0.2", key("queue", *id)),
-            ClientOperation::Pop(id, _) => format!("LPOP {}", key("queue", *id)),
-        };
-        vec![words(&line)]
-    }
-
-    fn list_commands(&self, steps: &[ListStep]) -> Vec<Vec<String>> {
-        let commands = steps.iter().map(|step| match step {
-            ListStep::Append(id, value) => words(&format!("RPUSH {} {value}", key("list", *id))),
-            ListStep::Read(id, _) => words(&format!("LRANGE {} 0 -1", key("list", *id))),
-        });
-        if steps.len() == 1 || self.tears_transactions {
-            return commands.collect();
-        }
-        if !self.uses_scripts {
-            return [words("MULTI")]
-                .into_iter()
-                .chain(commands)
-                .chain([words("EXEC")])
-                .collect();
-        }
-        // A client of the standalone port declares only the first key of every other script.
-        let declared = if self.entry.is_some() && steps.len() % 2 == 1 {
-            1
-        } else {
-            steps.len()
-        };
-        let script = if declared == steps.len() {
-            SCRIPT
-        } else {
-            SCRIPT_WITH_UNDECLARED_KEYS
-        };
-        let mut eval = vec!["EVAL".to_owned(), script.to_owned(), declared.to_string()];
-        eval.extend(steps.iter().map(|step| key("list", step.list())));
-        eval.extend(steps.iter().map(|step| match step {
-            ListStep::Append(_, value) => value.to_string(),
-            ListStep::Read(..) => String::new(),
-        }));
-        vec![eval]
-    }
-}
-
-pub(super) fn key(kind: &str, id: ObjectId) -> String {
-    format!(
-        "{{{}}}{kind}{}",
-        tags()[usize::from(GROUP_SLOTS[id.group])],
-        id.number
-    )
-}
-
-pub(super) fn words(line: &str) -> Vec<String> {
-    line.split(' ').map(str::to_owned).collect()
 }
 
 fn symptom(error: &Reply) -> Symptom {
@@ -282,37 +195,4 @@ fn outcome_of_error(replies: &[Reply]) -> CallOutcome {
     } else {
         CallOutcome::Unknown
     }
-}
-
-/// Copies the result from the reply into the operation. Returns `None` if the reply has the wrong form.
-fn store_result(operation: &mut ClientOperation, reply: &Reply) -> Option<()> {
-    match operation {
-        ClientOperation::Lists(steps) => {
-            let replies = if steps.len() == 1 {
-                vec![reply]
-            } else {
-                reply.elements()?
-            };
-            for (at, step) in steps.iter_mut().enumerate() {
-                let reply = replies.get(at).filter(|reply| !reply.is_error())?;
-                if let ListStep::Read(_, values) = step {
-                    *values = reply.elements()?.into_iter().map(number).collect::<Option<_>>()?;
-                }
-            }
-        }
-        ClientOperation::Write(..) | ClientOperation::Push(..) => {}
-        ClientOperation::Read(_, value) | ClientOperation::Count(_, value) => {
-            *value = if reply.is_null() { 0 } else { number(reply)? };
-        }
-        ClientOperation::Increment(_, value) => *value = reply.integer()?.try_into().ok()?,
-        ClientOperation::Pop(_, value) if reply.is_null() => *value = None,
-        ClientOperation::Pop(_, value) => {
-            *value = Some(number(reply).or_else(|| number(reply.elements()?.get(1)?))?);
-        }
-    }
-    Some(())
-}
-
-fn number(reply: &Reply) -> Option<u64> {
-    reply.text()?.parse().ok()
 }

@@ -11,13 +11,13 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::caller::GROUP_SLOTS;
 use super::groups::NodeGroups;
 use super::plan::{ClusterFault, Episode, FaultPlan, FaultTarget};
 use super::probes::Probes;
 use super::report::Outage;
 use super::workload::TortureClients;
 use super::{FaultSchedule, PersistenceMode, RunLength, TortureReport, TortureSettings};
+use crate::calls::GROUP_SLOTS;
 use crate::cluster::machines::RemainingFiles;
 use crate::cluster::timeline::Condition;
 use crate::wait::WAIT_TIMEOUT;
@@ -92,7 +92,7 @@ impl<'r> Nemesis<'r> {
             .faults
             .iter()
             .any(|((fault, _), _)| *fault == ClusterFault::ReturnOldCopy);
-        if needs_copy && (rng.random() || !self.machines.has_old_copy(0)) {
+        if needs_copy && (rng.random() || self.machines.old_copy(0).is_none()) {
             self.note("copying the disks")?;
             self.machines.copy_disks()?;
             self.machines.recover()?;
@@ -218,7 +218,9 @@ impl<'r> Nemesis<'r> {
                 machines.heal(target)?;
             }
             ClusterFault::Shutdown => {
-                machines.shut_down(&[target], WAIT_TIMEOUT)?[0].context("the node did not shut down")?;
+                let began = Instant::now();
+                machines.shut_down(&[target], || began.elapsed() > WAIT_TIMEOUT)?[0]
+                    .context("the node did not shut down")?;
             }
             ClusterFault::KillZone => return machines.kill(&zone),
             ClusterFault::IsolateZone => network.part(&zone, &other_zones),

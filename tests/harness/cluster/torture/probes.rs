@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::caller::GROUP_SLOTS;
 use super::groups::NodeGroups;
+use crate::calls::GROUP_SLOTS;
 use crate::client::Client;
 use crate::cluster::tags;
 use crate::wait::{WAIT_TIMEOUT, wait_until, wait_within};

@@ -14,11 +14,12 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::TortureSettings;
-use super::caller::{GROUP_SLOTS, RecordingClient};
+use super::caller::RecordingClient;
 use super::interruptions::{Interruption, NODE_TIMEOUT};
-use super::pipelines::Pipelines;
+use crate::calls::{GROUP_SLOTS, choose, read_all_objects};
 use crate::cluster::Cluster;
-use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
+use crate::history::{CallOutcome, ClientOperation, ObjectId, RecordedCall};
+use crate::pipelines::Pipelines;
 use crate::wait::wait_for;
 
 const CLIENTS: usize = 18;
@@ -79,6 +80,7 @@ impl TortureClients {
             let mut client =
                 RecordingClient::new(cluster.connect_from(host, CONNECT_TIMEOUT), nodes, started);
             client.entry = entry;
+            client.style.may_span_slots = entry.is_some();
             client
         };
         let mut seeds = SmallRng::seed_from_u64(settings.seed);
@@ -91,7 +93,8 @@ impl TortureClients {
             };
             let mut client = client_on(host, settings.is_standalone.then_some(node));
             client.wait_for_replicas = settings.uses_wait.then_some(settings.replicas as i64);
-            (client.blocks, client.tears_transactions) = (true, settings.tears_transactions);
+            client.style.blocks = true;
+            client.style.tears_transactions = settings.tears_transactions;
             let (control, rng) = (Arc::clone(&control), SmallRng::from_rng(&mut seeds));
             std::thread::spawn(move || control.run_client(client, number, rng))
         };
@@ -137,14 +140,7 @@ impl TortureClients {
             })
         };
         for number in 0..=self.control.generation() {
-            for id in (0..GROUP_SLOTS.len()).map(|group| ObjectId { group, number }) {
-                read(ClientOperation::Lists(
-                    lists(id).map(|list| ListStep::Read(list, Vec::new())).into(),
-                ))?;
-                read(ClientOperation::Read(id, 0))?;
-                read(ClientOperation::Count(id, 0))?;
-                while read(ClientOperation::Pop(id, None))? != ClientOperation::Pop(id, None) {}
-            }
+            read_all_objects(number, &mut read)?;
         }
         history.sort_by_key(|call| call.start_us);
         interruptions.sort_by_key(|interruption| interruption.period.1);
@@ -183,10 +179,11 @@ impl ClientControl {
                 client.timeout = 4 * NODE_TIMEOUT;
                 group = rng.random_range(0..GROUP_SLOTS.len());
                 // The first client writes most often and all others watch it, so that a reader often meets a round.
+                let send = |commands: &[Vec<String>]| client.pipeline(commands);
                 match rng.random_range(0..8) {
-                    choice if choice == 0 || number == 0 => self.pipelines.write(number, &mut client),
-                    1 => self.pipelines.read(rng.random_range(0..CLIENTS), &mut client),
-                    2 => self.pipelines.read(0, &mut client),
+                    choice if choice == 0 || number == 0 => self.pipelines.write(number, send),
+                    1 => self.pipelines.read(rng.random_range(0..CLIENTS), send),
+                    2 => self.pipelines.read(0, send),
                     _ => {}
                 }
             } else {
@@ -194,12 +191,12 @@ impl ClientControl {
                 // receives late replies from the old primary.
                 client.timeout = Duration::from_millis(if rng.random() { 800 } else { 5000 });
             }
-            client.uses_scripts = rng.random();
+            client.style.uses_scripts = rng.random();
             let id = ObjectId {
                 group,
                 number: self.generation(),
             };
-            let call = client.call(self.choose(id, client.entry.is_some(), &mut rng))?;
+            let call = client.call(choose(id, client.entry.is_some(), &self.next_value, &mut rng))?;
             let pause = self.mean_pause.mul_f64(rng.random_range(0.0..2.0));
             if !call.is_answered() {
                 std::thread::sleep(pause);
@@ -217,35 +214,6 @@ impl ClientControl {
 
     fn generation(&self) -> u64 {
         self.started.elapsed().as_secs() / GENERATION_SECONDS
-    }
-
-    /// Chooses an operation on `id`. If `may_span`, a transaction uses other groups too.
-    fn choose(&self, id: ObjectId, may_span: bool, rng: &mut SmallRng) -> ClientOperation {
-        let value = || self.next_value.fetch_add(1, Ordering::Relaxed);
-        let steps = match rng.random_range(0..12) {
-            0 => return ClientOperation::Write(id, value()),
-            1 => return ClientOperation::Read(id, 0),
-            2 => return ClientOperation::Increment(id, 0),
-            3 => return ClientOperation::Count(id, 0),
-            4 => return ClientOperation::Push(id, value()),
-            5 => return ClientOperation::Pop(id, None),
-            6..=8 => 1,
-            _ => rng.random_range(2..=4),
-        };
-        let step = |_| {
-            let group = if may_span && rng.random() {
-                rng.random_range(0..GROUP_SLOTS.len())
-            } else {
-                id.group
-            };
-            let list = lists(ObjectId { group, ..id })[rng.random_range(0..2)];
-            if rng.random_ratio(2, 3) {
-                ListStep::Append(list, value())
-            } else {
-                ListStep::Read(list, Vec::new())
-            }
-        };
-        ClientOperation::Lists((0..steps).map(step).collect())
     }
 }
 
@@ -293,14 +261,6 @@ fn remove_possibly_dirty_reads(history: &mut Vec<RecordedCall>, are_forwarded: b
         };
         !(call.is_answered() && is_read(call) && undecided.iter().any(overlaps))
     });
-}
-
-/// Maps an object ID to a pair of list IDs. Object number `n` corresponds to the lists `2n` and `2n + 1`.
-fn lists(id: ObjectId) -> [ObjectId; 2] {
-    [0, 1].map(|nth| ObjectId {
-        number: 2 * id.number + nth,
-        ..id
-    })
 }
 
 #[cfg(test)]

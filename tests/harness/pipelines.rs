@@ -10,12 +10,17 @@ use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::caller::{GROUP_SLOTS, RecordingClient, key, words};
+use crate::calls::{GROUP_SLOTS, key, words};
 use crate::history::ObjectId;
 use crate::reply::Reply;
 
+/// A function that sends commands at once. It returns `None` if a reply is missing.
+pub(crate) trait SendPipeline: FnOnce(&[Vec<String>]) -> Option<Vec<Reply>> {}
+
+impl<F: FnOnce(&[Vec<String>]) -> Option<Vec<Reply>>> SendPipeline for F {}
+
 /// The rounds of all clients.
-pub(super) struct Pipelines {
+pub(crate) struct Pipelines {
     state: Mutex<PipelineState>,
     /// Others may see the writes of a round that takes this long, and lose sight of them again.
     dirty_after: Option<Duration>,
@@ -52,22 +57,32 @@ impl Pipelines {
         }
     }
 
+    /// Numbers the counters from `first` on, so that they differ from those of earlier rounds.
+    #[must_use]
+    pub fn starting_at(self, first: u64) -> Self {
+        self.lock()
+            .rounds
+            .iter_mut()
+            .for_each(|round| round.counters += first);
+        self
+    }
+
     /// Runs the next round of client number `writer`.
-    pub fn write(&self, writer: usize, client: &mut RecordingClient) {
+    pub fn write(&self, writer: usize, send: impl SendPipeline) {
         let last = self.lock().rounds[writer];
         let commands =
             keys(last).flat_map(|key| [words(&format!("INCR {key}")), words(&format!("GET {key}"))]);
         let started = Instant::now();
-        let values = numbers(client, &Vec::from_iter(commands));
+        let values = numbers(send, &Vec::from_iter(commands));
         let is_dirty = self.dirty_after.is_some_and(|limit| started.elapsed() >= limit);
         self.lock().end_round(writer, values, is_dirty);
     }
 
     /// Reads the counters of client number `writer`.
-    pub fn read(&self, writer: usize, client: &mut RecordingClient) {
+    pub fn read(&self, writer: usize, send: impl SendPipeline) {
         let last = self.lock().rounds[writer];
         let commands = keys(last).rev().map(|key| words(&format!("GET {key}")));
-        if let Some(values) = numbers(client, &Vec::from_iter(commands)) {
+        if let Some(values) = numbers(send, &Vec::from_iter(commands)) {
             self.lock().note_read(last.counters, values);
         }
     }
@@ -125,12 +140,12 @@ fn keys(round: Round) -> impl DoubleEndedIterator<Item = String> {
 }
 
 /// Sends a pipeline. Returns its replies as numbers, or `None` if it was interrupted.
-fn numbers(client: &mut RecordingClient, commands: &[Vec<String>]) -> Option<Vec<u64>> {
+fn numbers(send: impl SendPipeline, commands: &[Vec<String>]) -> Option<Vec<u64>> {
     let number = |reply: &Reply| {
         let value = reply.integer().or_else(|| reply.text()?.parse().ok());
         (!reply.is_error()).then(|| value.unwrap_or(0) as u64)
     };
-    client.pipeline(commands)?.iter().map(number).collect()
+    send(commands)?.iter().map(number).collect()
 }
 
 #[cfg(test)]

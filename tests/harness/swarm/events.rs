@@ -1,0 +1,246 @@
+//! Records what happens in an episode, and derives from it the causes that may explain an error or a loss.
+//!
+//! Must not know: workloads, how a step is performed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use super::findings::Cause;
+use super::layout::{Layout, Shard};
+use super::loss::{Ending, Failure, Loss, Protection};
+use super::run::{Run, maxmemory};
+use super::stalls::Stopwatch;
+use super::workloads::data_slots;
+
+/// A fault that lasts this long may outlast `cluster-primary-wait-time`, which is 15 s, with the node's restart.
+const LONG_FAULT: Duration = Duration::from_secs(10);
+
+/// What has happened in the current episode.
+#[derive(Default)]
+pub(super) struct Events {
+    pub causes: BTreeSet<Cause>,
+    /// The names of the steps that were possible.
+    pub steps: Vec<&'static str>,
+    /// The nodes that are dead or impaired now.
+    pub down: BTreeSet<usize>,
+    /// The nodes that were restarted, killed or impaired, or whose replication was.
+    pub disturbed: BTreeSet<usize>,
+    /// The worst way in which each node's process ended.
+    pub endings: BTreeMap<usize, Ending>,
+    /// Failures that a step has declared, in addition to those that follow from the fields above.
+    pub failures: Vec<Failure>,
+    /// The nodes that were told to leave the cluster.
+    pub leaving: Vec<usize>,
+    /// The name of each backup, and the node that started it.
+    pub backups: Vec<(String, usize)>,
+    /// A time that the log archive must be able to restore, in Unix seconds.
+    pub undo_time: Option<u64>,
+    /// Commands that undo a step, and their nodes.
+    pub remedies: Vec<(usize, String)>,
+    /// True if a node has counted a failover that may have lost writes.
+    pub has_lossy_failover: bool,
+    layout_at_start: Layout,
+    had_aof_at_start: bool,
+    first_fault: Option<Instant>,
+    had_long_fault: bool,
+}
+
+impl Events {
+    pub fn new(layout: &Layout, has_aof: bool) -> Events {
+        Events {
+            layout_at_start: layout.clone(),
+            had_aof_at_start: has_aof,
+            ..Events::default()
+        }
+    }
+}
+
+impl Run<'_> {
+    pub fn cause(&mut self, cause: Cause) {
+        self.events.causes.insert(cause);
+        if cause == Cause::Disturbance {
+            self.shared.is_disturbed.store(true, Relaxed);
+        }
+    }
+
+    /// Notes that a fault begins, which lasts until it is healed.
+    pub fn begin_fault(&mut self) {
+        self.cause(Cause::Disturbance);
+        self.events.first_fault.get_or_insert_with(Instant::now);
+        self.shared.has_fault.store(true, Relaxed);
+    }
+
+    pub fn end_faults(&mut self) {
+        self.events.had_long_fault = self
+            .events
+            .first_fault
+            .is_some_and(|began| began.elapsed() >= LONG_FAULT);
+        self.shared.has_fault.store(false, Relaxed);
+    }
+
+    /// Notes that a node is about to be impaired, or to end in the given way.
+    pub fn hit(&mut self, node: usize, ending: Option<Ending>) {
+        self.begin_fault();
+        self.cause(Cause::NodeDown(node));
+        self.events.down.insert(node);
+        self.events.disturbed.insert(node);
+        if let Some(ending) = ending {
+            let worst = self.events.endings.entry(node).or_insert(ending);
+            *worst = ending.max(*worst);
+        }
+    }
+
+    /// Notes that roles or slots are about to change. Only the standalone port hides that from its clients.
+    pub fn begin_change(&mut self) {
+        self.cause(Cause::Disturbance);
+        if !self.shared.has("cluster one-address") {
+            self.cause(Cause::VisibleChange);
+        }
+    }
+
+    /// Returns the causes of the episode: those that the steps have noted, and those that follow from them.
+    pub fn causes(&self, episode: Stopwatch) -> BTreeSet<Cause> {
+        let (shared, events) = (self.shared, &self.events);
+        let mut causes = events.causes.clone();
+        let has_stalled = !shared.stalls.since(episode).is_zero();
+        let has_outage = causes.contains(&Cause::Outage)
+            || self.may_have_stopped_serving()
+            || (has_stalled && shared.has("cluster"));
+        let is_disturbed = has_stalled || causes.contains(&Cause::Disturbance);
+        let is_tier_stuck = shared.has("tier-dir") && events.steps.contains(&"full-disk");
+        let is_small = |node| maxmemory(self.scenario, node) < maxmemory(self.scenario, 0);
+        let has_small_member = self
+            .layout
+            .shards
+            .iter()
+            .chain(&events.layout_at_start.shards)
+            .flat_map(Shard::members)
+            .any(is_small);
+        let is_full = shared.has("fill !tier-dir/tier-max-size") || is_tier_stuck || has_small_member;
+        let is_any_key_evicted = shared
+            .features
+            .0
+            .iter()
+            .any(|name| name.starts_with("maxmemory-policy=allkeys"));
+        let shards = &events.layout_at_start.shards;
+        let losses = Vec::from_iter(
+            shards
+                .iter()
+                .map(|shard| self.permitted_loss(shard, has_outage, has_stalled)),
+        );
+        let loss = losses.iter().copied().max().unwrap_or(Loss::None);
+        for slot in data_slots() {
+            // A slot that has moved may have been on any shard.
+            let owner = shards
+                .iter()
+                .position(|shard| shard.owns(slot))
+                .filter(|_| !causes.contains(&Cause::Migration));
+            let loss = owner.map_or(loss, |shard| losses[shard]);
+            causes.extend((loss >= Loss::Recent).then_some(Cause::LostWritesIn(slot)));
+            causes.extend((loss == Loss::All).then_some(Cause::LostDataIn(slot)));
+        }
+        for (cause, is_present) in [
+            (Cause::Stall, has_stalled),
+            (Cause::Disturbance, is_disturbed),
+            (Cause::Outage, has_outage),
+            (Cause::MemoryFull, is_full),
+            (Cause::Eviction, is_full && shared.has("maxmemory-policy")),
+            (Cause::SmallSpares, shared.has("small-spares maxmemory")),
+            (Cause::EvictionOfAnyKey, is_full && is_any_key_evicted),
+            (
+                Cause::TooFewReplicas,
+                is_disturbed && shared.has("min-in-sync-replicas/min-replicas-to-write"),
+            ),
+            (
+                Cause::UnsafeReads,
+                has_outage && shared.has("min-in-sync-replicas/cluster-allow-reads-when-down"),
+            ),
+            (Cause::LostWrites, loss >= Loss::Recent),
+            (Cause::LostData, loss == Loss::All),
+        ] {
+            if is_present {
+                causes.insert(cause);
+            }
+        }
+        causes
+    }
+
+    /// Returns `false` if the docs promise that the clients of the other nodes notice nothing of the disturbed ones.
+    fn may_have_stopped_serving(&self) -> bool {
+        let (events, layout) = (&self.events, &self.events.layout_at_start);
+        let [node] = Vec::from_iter(events.disturbed.iter().copied())[..] else {
+            return !events.disturbed.is_empty();
+        };
+        let is_primary = layout.shard_of(node).is_some_and(|shard| shard.primary == node);
+        let hands_over = self.shared.has("cluster replicas three-nodes")
+            && events.endings.get(&node) == Some(&Ending::Shutdown);
+        let is_needed = is_primary || layout.leader == Some(node);
+        events.causes.contains(&Cause::OtherStep) || (is_needed && !hands_over)
+    }
+
+    /// Translates the episode into the failures of a shard, and returns the largest loss that they permit.
+    fn permitted_loss(&self, shard: &Shard, has_outage: bool, has_stalled: bool) -> Loss {
+        let (shared, events, members) = (self.shared, &self.events, shard.members());
+        let endings = Vec::from_iter(
+            members
+                .iter()
+                .filter_map(|node| events.endings.get(node).copied()),
+        );
+        let worst = endings.iter().copied().max();
+        let disturbed = members
+            .iter()
+            .filter(|node| events.disturbed.contains(node))
+            .count();
+        let protection = Protection {
+            // A change of `appendonly` protects nothing in the episode in which it happens.
+            has_aof: self.protection.has_aof && events.had_aof_at_start,
+            // With two copies gone, the one that `min-in-sync-replicas` guarantees may be among them.
+            requires_replica: self.protection.requires_replica && endings.len() <= 1,
+            ..self.protection
+        };
+        let may_have_new_roles = match shared.has("cluster") {
+            true => events.causes.contains(&Cause::OtherStep),
+            false => events.steps.contains(&"failover"),
+        };
+        let ending = if may_have_new_roles {
+            worst
+        } else {
+            events.endings.get(&shard.primary).copied()
+        };
+        let mut failures = events.failures.clone();
+        if shared.has("server") {
+            failures.extend(ending.map(Failure::AllCopiesEnded));
+        } else if endings.len() == members.len() {
+            failures.extend(worst.map(Failure::AllCopiesEnded));
+        }
+        let is_planned =
+            worst == Some(Ending::Shutdown) && (disturbed == 1 || endings.len() == members.len());
+        if is_planned && !has_stalled {
+            failures.push(Failure::PlannedFailover);
+        } else if shared.has("cluster") && !shard.replicas.is_empty() && has_outage {
+            // A stall can take a replica out of the in-sync set, and a long fault can outlast the wait for the primary. In
+            // both cases, the nodes report a lossy failover.
+            let was_late = has_stalled && events.has_lossy_failover;
+            let stayed_away = events.had_long_fault
+                && events.has_lossy_failover
+                && shared.has("!cluster-primary-wait-time=forever");
+            let was_replica_in_sync =
+                disturbed <= 1 && !was_late && !events.causes.contains(&Cause::KeyMigration);
+            failures.push(Failure::PrimaryFailed {
+                ending,
+                was_replica_in_sync,
+                stayed_away,
+            });
+        }
+        match failures
+            .into_iter()
+            .map(|failure| protection.permitted_loss(failure))
+            .max()
+        {
+            // MIGRATE deletes a key at once, so an old key is as new on its target as any write.
+            Some(Loss::Recent) if events.causes.contains(&Cause::KeyMigration) => Loss::All,
+            loss => loss.unwrap_or(Loss::None),
+        }
+    }
+}

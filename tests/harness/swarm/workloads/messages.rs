@@ -1,0 +1,312 @@
+//! Clients that wait for the server: subscribers, client-side caches and blocked clients.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use anyhow::Result;
+use rand::RngExt;
+
+use super::{Workload, episode, key};
+use crate::calls::GROUP_SLOTS;
+use crate::cluster::client::redirection;
+use crate::reply::Reply;
+use crate::swarm::findings::Cause::{
+    Disturbance, EvictionOfAnyKey, LostWrites, MemoryFull, Outage, VisibleChange,
+};
+use crate::swarm::findings::Check;
+use crate::swarm::session::{Connection, Outcome, Session, Words, command};
+
+/// After a disturbance, a message may be lost. A client then waits only this long for it.
+const DISTURBED_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time between two clients that block. It is longer than the shortest stall, so their order is certain without one.
+const BLOCKING_GAP: Duration = Duration::from_millis(250);
+const WAITERS: usize = 3;
+
+/// One connection publishes in several ways. A subscriber must get each message once and in order.
+pub(super) struct PubSub;
+/// A client reads a key with tracking, and must be told when another client changes it.
+pub(super) struct ClientCache;
+/// Clients block on a list, and must be served in the order in which they came.
+pub(super) struct Blocked;
+
+impl Workload for PubSub {
+    fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
+        let mut number = 0;
+        while session.pause(50) {
+            number += 1;
+            publish_and_receive(
+                session,
+                &key(number, &format!("channel:{}:{number}", episode(session))),
+                number,
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Uses one subscription until something goes wrong.
+fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) -> Option<()> {
+    let mut subscriber = session.shared.session().open("")?;
+    subscriber.send(&[command(&format!("SUBSCRIBE {channel}"))])?;
+    next_message(session, &mut subscriber).filter(|reply| !reply.is_error())?;
+    let may_pipeline = session.shared.has("one-address !standalone-ordered-pipelines");
+    for round in 0..20 {
+        let messages = Vec::from_iter((0..4).map(|number| format!("{round}.{number}")));
+        let requests = messages.iter().map(|message| {
+            let publish = format!("PUBLISH {channel} {message}");
+            // With one address, the key may be on any shard.
+            let key = key(
+                slot + if may_pipeline {
+                    session.rng.random_range(0..3)
+                } else {
+                    0
+                },
+                "published",
+            );
+            match session.rng.random_range(0..3) {
+                0 => vec![command(&publish)],
+                1 => ["MULTI", &format!("DEL {key}"), &publish, "EXEC"]
+                    .map(command)
+                    .into(),
+                _ => vec![command(&format!(
+                    "EVAL return(redis.call('PUBLISH',ARGV[1],ARGV[2])) 1 {key} {channel} {message}"
+                ))],
+            }
+        });
+        let requests: Vec<Vec<Words>> = requests.collect();
+        if may_pipeline {
+            session.call(channel, &requests.concat()).reply()?;
+        } else {
+            // A cluster client first finds the node, so that all messages take the same connection.
+            session
+                .call(channel, &[command(&format!("EXISTS {channel}"))])
+                .reply()?;
+            requests
+                .iter()
+                .try_for_each(|request| session.call(channel, request).reply().map(drop))?;
+        }
+        for message in &messages {
+            let received = next_message(session, &mut subscriber);
+            let text = received
+                .as_ref()
+                .and_then(|reply| reply.elements()?.pop()?.text());
+            if text != Some(message) {
+                let symptom = if received.is_some() {
+                    "messages arrive out of order"
+                } else {
+                    "a message is missing"
+                };
+                session.shared.suspect(
+                    Check::Replies,
+                    symptom,
+                    format!("{text:?} instead of {message}"),
+                    &[Disturbance],
+                );
+                return None;
+            }
+        }
+        session.pause(50).then_some(())?;
+    }
+    Some(())
+}
+
+fn next_message(session: &Session<'_>, connection: &mut Connection<'_>) -> Option<Reply> {
+    let gives_up = |waited| waited > DISTURBED_TIMEOUT && session.shared.is_disturbed.load(Relaxed);
+    connection.receive_unchecked(gives_up).ok()?
+}
+
+impl Workload for ClientCache {
+    fn clients(&self) -> usize {
+        2
+    }
+
+    fn run(&self, client: usize, session: &mut Session<'_>) -> Result<()> {
+        if client == 1 {
+            cache_for_the_episode(session);
+        }
+        while session.pause(50) {
+            cache_and_change(session);
+        }
+        Ok(())
+    }
+}
+
+/// Uses one tracking connection until something goes wrong.
+fn cache_and_change(session: &mut Session<'_>) -> Option<()> {
+    let shared = session.shared;
+    let mut reader = shared.session().open("")?;
+    let mode = if session.rng.random_ratio(1, 4) {
+        "CLIENT TRACKING ON BCAST"
+    } else {
+        "CLIENT TRACKING ON"
+    };
+    let replies = reader.exchange(&["HELLO 3", "CLIENT TRACKING OFF", mode].map(command))?;
+    replies.last().filter(|reply| !reply.is_error())?;
+    for _ in 0..20 {
+        let number = session.rng.random_range(0..1_000_000);
+        let (key, other) = (
+            key(number, &format!("cached:{number}")),
+            key(number + 1, "cached"),
+        );
+        session
+            .call(&key, &[command(&format!("SET {key} old"))])
+            .reply()?;
+        let read = if session.rng.random() {
+            format!("GET {key}")
+        } else {
+            format!("MGET {key} {other}")
+        };
+        let read = [command(&read)];
+        let replies = reader.exchange(&read)?;
+        reader
+            .judge(&read, replies)
+            .reply()
+            .filter(|reply| format!("{reply:?}").contains("old"))?;
+        let change = [
+            format!("DEL {key}"),
+            format!("DEL {key} {other}"),
+            format!("RENAME {key} {other}"),
+        ];
+        let change = &change[session.rng.random_range(0..change.len())];
+        session
+            .try_call(&key, &[command(change)])
+            .reply()
+            .filter(|reply| !reply.is_error())?;
+        await_invalidation(&mut reader, session, &key, change)?;
+        session.pause(50).then_some(())?;
+    }
+    Some(())
+}
+
+/// Caches that some keys are missing, and creates them after all steps.
+fn cache_for_the_episode(session: &mut Session<'_>) -> Option<()> {
+    let mut reader = session.shared.session().open("")?;
+    let keys =
+        Vec::from_iter((0..GROUP_SLOTS.len()).map(|slot| key(slot, &format!("absent:{}", episode(session)))));
+    let reads = keys.iter().map(|key| command(&format!("GET {key}")));
+    let replies = reader.exchange(&Vec::from_iter(
+        ["HELLO 3", "CLIENT TRACKING ON"]
+            .map(command)
+            .into_iter()
+            .chain(reads),
+    ))?;
+    (!replies.iter().any(Reply::is_error)).then_some(())?;
+    while session.pause(100) {}
+    // A small table of tracked keys has invalidated some of them already.
+    session.shared.has("!tracking-table-max-keys").then_some(())?;
+    for key in keys {
+        session
+            .call(&key, &[command(&format!("SET {key} now"))])
+            .reply()?;
+        await_invalidation(&mut reader, session, &key, "a key that was missing")
+            .filter(|is_rest_cached| *is_rest_cached)?;
+    }
+    Some(())
+}
+
+/// Waits until `key` is invalidated. Returns `false` if the whole cache is, and `None` if the connection is of no more use.
+fn await_invalidation(
+    reader: &mut Connection<'_>,
+    session: &Session<'_>,
+    key: &str,
+    change: &str,
+) -> Option<bool> {
+    loop {
+        // A client also drops its cache when the connection closes.
+        let Some(push) = reader.receive_unchecked(|_| false).ok()? else {
+            // Outside a cluster, the reader stays on the former primary, which may have restarted as a replica.
+            let excuses = [LostWrites, EvictionOfAnyKey, VisibleChange];
+            session.shared.suspect(
+                Check::Replies,
+                "a cached key is never invalidated",
+                change,
+                &excuses,
+            );
+            return None;
+        };
+        let keys = push.elements()?.pop()?;
+        if keys.is_null() || keys.elements()?.iter().any(|name| name.text() == Some(key)) {
+            return Some(!keys.is_null());
+        }
+    }
+}
+
+impl Workload for Blocked {
+    fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
+        let mut number = 0;
+        while session.pause(10) {
+            number += 1;
+            block_and_push(session, number);
+        }
+        Ok(())
+    }
+}
+
+fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
+    let shared = session.shared;
+    let queue = key(number, &format!("jobs:{}:{number}", episode(session)));
+    // A cluster client learns the owner from this.
+    session
+        .call(&queue, &[command(&format!("EXISTS {queue}"))])
+        .reply()?;
+    let mut waiters = Vec::new();
+    for _ in 0..WAITERS {
+        let empty = key(
+            number
+                + if shared.has("one-address") {
+                    session.rng.random_range(0..3)
+                } else {
+                    0
+                },
+            "no-jobs",
+        );
+        let pop = command(&format!("BLPOP {empty} {queue} 0"));
+        let mut waiter = session.open(&queue)?;
+        waiter.send(std::slice::from_ref(&pop))?;
+        waiters.push(waiter);
+        std::thread::sleep(BLOCKING_GAP);
+    }
+    let jobs = Vec::from_iter((0..WAITERS).map(|job| job.to_string()));
+    let mut push = vec![command(&format!("RPUSH {queue} {}", jobs.join(" ")))];
+    if shared.has("one-address") && session.rng.random() {
+        // The waiters come first, so this finds nothing.
+        push.push(command(&format!("LPOP {queue}")));
+    }
+    if session.call(&queue, &push).reply()?.text().is_some() {
+        shared.suspect(
+            Check::Replies,
+            "a pop overtakes blocked clients",
+            &queue,
+            &[Disturbance],
+        );
+        return None;
+    }
+    for (waiter, job) in waiters.iter_mut().zip(&jobs) {
+        let gives_up = |waited| waited > DISTURBED_TIMEOUT && shared.has_fault.load(Relaxed);
+        let Some(reply) = waiter.receive_unchecked(gives_up).ok()? else {
+            shared.suspect(
+                Check::Ending,
+                "a blocked client is not served",
+                &queue,
+                &[Outage, Disturbance, MemoryFull],
+            );
+            return None;
+        };
+        let Outcome::Answered(replies) = waiter.judge(&[command("BLPOP")], vec![reply]) else {
+            return None;
+        };
+        if redirection(&replies[0]).is_some() && !shared.has("one-address") {
+            return None;
+        }
+        if replies[0].elements().and_then(|mut pair| pair.pop()?.text()) != Some(job) {
+            shared.suspect(
+                Check::Replies,
+                "blocked clients are served out of order",
+                format!("{queue}: {replies:?}"),
+                &[Disturbance],
+            );
+            return None;
+        }
+    }
+    Some(())
+}

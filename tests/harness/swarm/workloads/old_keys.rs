@@ -1,0 +1,159 @@
+//! Keys of every common type that are written once, and that no client touches afterwards.
+
+use anyhow::Result;
+
+use super::{CopyKind, DATA_SLOTS, Workload, episode, filler, key};
+use crate::cluster::slot_of;
+use crate::reply::Reply;
+use crate::swarm::findings::Cause::{EvictionOfAnyKey, LostDataIn};
+use crate::swarm::findings::Check;
+use crate::swarm::session::{OTHER_DATABASE, Session, Words, command, first_error};
+
+const KEYS_PER_SLOT: usize = 45;
+/// The expiry time of every fourth key, in Unix seconds.
+const FAR_FUTURE_S: i64 = 9_000_000_000;
+/// For each type: the command that writes the value `$V` to the key `$K`, and one that returns that value.
+const TYPES: &[(&str, &str)] = &[
+    ("SET $K $V", "GET $K"),
+    ("RPUSH $K first $V", "LINDEX $K 1"),
+    ("HSET $K a 1 field $V", "HGET $K field"),
+    ("SADD $K $V", "SRANDMEMBER $K"),
+    ("ZADD $K 1 $V", "ZRANGE $K 0 0"),
+    ("XADD $K 1-1 field $V", "XRANGE $K - +"),
+    ("JSON.SET $K $ [\"$V\"]", "JSON.GET $K"),
+];
+
+#[derive(Default)]
+pub(super) struct OldKeys {
+    /// The episode in which the keys were written, unless some have been lost since.
+    written_in: Option<usize>,
+}
+
+struct OldKey {
+    name: String,
+    value: String,
+    commands: (&'static str, &'static str),
+    expires: bool,
+}
+
+impl Workload for OldKeys {
+    fn clients(&self) -> usize {
+        0
+    }
+
+    fn prepare(&mut self, session: &mut Session<'_>) -> Result<()> {
+        if self.written_in.is_some() {
+            return Ok(());
+        }
+        self.written_in = Some(episode(session));
+        each_slot(session, |session, keys| {
+            let writes = keys.iter().flat_map(|key| {
+                let expiry = format!("EXPIREAT $K {FAR_FUTURE_S}");
+                let lines = [
+                    Some("DEL $K"),
+                    Some(key.commands.0),
+                    key.expires.then_some(&expiry),
+                ];
+                Vec::from_iter(lines.into_iter().flatten().map(|line| key.command(line)))
+            });
+            session.insist(&keys[0].name, &Vec::from_iter(writes)).map(drop)
+        })
+    }
+
+    fn run(&self, _: usize, _: &mut Session<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    fn verify(&mut self, session: &mut Session<'_>) -> Result<()> {
+        let written_in = self.written_in.take();
+        if are_intact(session)? {
+            self.written_in = written_in;
+        }
+        Ok(())
+    }
+
+    fn verify_copy(&self, session: &mut Session<'_>, kind: CopyKind) -> Result<()> {
+        match kind {
+            CopyKind::PointInTime if self.written_in == Some(episode(session)) => Ok(()),
+            CopyKind::Backup | CopyKind::PointInTime => are_intact(session).map(drop),
+        }
+    }
+}
+
+impl OldKey {
+    fn command(&self, line: &str) -> Words {
+        command(&line.replace("$K", &self.name).replace("$V", &self.value))
+    }
+}
+
+fn are_intact(session: &mut Session<'_>) -> Result<bool> {
+    let mut is_intact = true;
+    each_slot(session, |session, keys| {
+        let reads = keys
+            .iter()
+            .flat_map(|key| [key.command(key.commands.1), key.command("EXPIRETIME $K")]);
+        let replies = session.insist(&keys[0].name, &Vec::from_iter(reads))?;
+        let mut wrong = Vec::new();
+        for (key, replies) in keys.iter().zip(replies.chunks(2)) {
+            let expiry = Reply::Integer(if key.expires { FAR_FUTURE_S } else { -1 });
+            if replies[1] != expiry
+                || first_error(&replies[0]).is_some()
+                || !contains(&replies[0], &key.value)
+            {
+                wrong.push((key.name.clone(), replies[1] == Reply::Integer(-2)));
+            }
+        }
+        if let Some((name, is_missing)) = wrong.first() {
+            is_intact = false;
+            let symptom = if *is_missing {
+                "old keys are missing"
+            } else {
+                "old keys have changed"
+            };
+            let detail = format!("{} keys in the slot of {name}", wrong.len());
+            session.shared.suspect(
+                Check::Loss,
+                symptom,
+                detail,
+                &[LostDataIn(slot_of(name.as_bytes())), EvictionOfAnyKey],
+            );
+        }
+        Ok(())
+    })?;
+    Ok(is_intact)
+}
+
+fn contains(reply: &Reply, value: &str) -> bool {
+    match reply.elements() {
+        Some(elements) => elements.into_iter().any(|element| contains(element, value)),
+        None => reply.text().is_some_and(|text| text.contains(value)),
+    }
+}
+
+/// Calls `visit` with the keys of each slot in each database.
+fn each_slot(
+    session: &Session<'_>,
+    mut visit: impl FnMut(&mut Session<'_>, &[OldKey]) -> Result<()>,
+) -> Result<()> {
+    let shared = session.shared;
+    let databases: &[u32] = if shared.has("several-databases") {
+        &[0, OTHER_DATABASE]
+    } else {
+        &[0]
+    };
+    for &database in databases {
+        let mut session = shared.session().in_database(database);
+        for slot in 0..DATA_SLOTS {
+            let numbers = slot * KEYS_PER_SLOT..(slot + 1) * KEYS_PER_SLOT;
+            let keys = numbers.map(|number| OldKey {
+                name: key(slot, &format!("old:{database}:{number}")),
+                value: filler(number + database as usize, 10 + number % 5 * 200),
+                commands: TYPES[number % TYPES.len()],
+                // With a full cache, a volatile policy would evict it.
+                expires: number % 4 == 0 && !shared.has("fill"),
+            });
+            visit(&mut session, &Vec::from_iter(keys))?;
+        }
+    }
+    Ok(())
+}

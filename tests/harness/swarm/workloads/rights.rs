@@ -1,0 +1,103 @@
+//! Creates users and takes their rights away again. Once that has been acknowledged, no node may let the user in, not
+//! even one that was frozen, cut off or down at the time.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use rand::RngExt;
+
+use super::{Workload, episode};
+use crate::reply::Reply;
+use crate::swarm::findings::Check;
+use crate::swarm::session::{Connection, Session, command};
+
+/// A node that has not accepted a login after this time is probably frozen, and is left out of the round.
+const LOGIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Each round tries this many of the users that were revoked last.
+const TRIED_USERS: usize = 4;
+
+pub(super) struct Rights;
+
+impl Workload for Rights {
+    fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
+        let (mut admin, mut revoked) = (session.shared.admin_session(), Vec::new());
+        admin.is_impatient = false;
+        for number in 0.. {
+            if !admin.pause(10) {
+                break;
+            }
+            revoked.extend(grant_and_revoke(
+                &mut admin,
+                format!("user-{}-{number}", episode(session)),
+            ));
+            // Outside a cluster, each server has its own users.
+            for user in revoked
+                .iter()
+                .rev()
+                .take(TRIED_USERS)
+                .filter(|_| admin.shared.has("cluster"))
+            {
+                let connections = log_in_everywhere(&admin, user);
+                try_right(&admin, connections, user, "a new connection");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the user if its right was removed.
+fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<String> {
+    let nodes = admin.shared.entry_nodes();
+    let is_ok = |reply: &Reply| *reply == Reply::ok() || *reply == Reply::Integer(1);
+    admin
+        .call("", &[command(&format!("ACL SETUSER {user} on >{user} +echo"))])
+        .reply()
+        .filter(is_ok)?;
+    let connections = log_in_everywhere(admin, &user);
+    admin.pause(300);
+    let line = if admin.rng.random() {
+        format!("ACL DELUSER {user}")
+    } else {
+        format!("ACL SETUSER {user} -echo")
+    };
+    admin.call("", &[command(&line)]).reply().filter(is_ok)?;
+    if nodes == admin.shared.entry_nodes() {
+        try_right(admin, connections, &user, "an old connection");
+    }
+    Some(user)
+}
+
+fn log_in_everywhere<'s>(admin: &Session<'s>, user: &str) -> Vec<Connection<'s>> {
+    let log_in = |node| {
+        let mut connection = admin.shared.connect(node)?;
+        connection
+            .send_unchecked(&[command(&format!("AUTH {user} {user}"))])
+            .ok()?;
+        let reply = connection
+            .receive_unchecked(|waited| waited > LOGIN_TIMEOUT)
+            .ok()??;
+        (reply == Reply::ok()).then_some(connection)
+    };
+    admin
+        .shared
+        .entry_nodes()
+        .into_iter()
+        .filter_map(log_in)
+        .collect()
+}
+
+/// Sends all requests before it waits for a reply, so that a frozen node finds one when it resumes.
+fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, user: &str, how: &str) {
+    connections.retain_mut(|connection| connection.send_unchecked(&[command("ECHO allowed")]).is_ok());
+    for mut connection in connections {
+        if connection
+            .receive_unchecked(|_| false)
+            .is_ok_and(|reply| reply.is_some_and(|reply| reply.text() == Some("allowed")))
+        {
+            let detail = format!("{user} on node {}, on {how}", connection.node);
+            admin
+                .shared
+                .suspect(Check::Rights, "a removed right still works", detail, &[]);
+        }
+    }
+}
