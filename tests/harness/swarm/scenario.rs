@@ -40,6 +40,8 @@ pub(super) const OPTIONS: &[(&str, &str, u32)] = &[
     ("limited-user", "", 25),
     // The clients use database 3, and the old keys are in databases 0 and 3.
     ("several-databases", "", 40),
+    // The workload `fill` begins in the third episode, so the data grows after the first steps.
+    ("late-fill", "", 30),
     // The clients pause a sixth as long between their requests.
     ("heavy-load", "", 20),
 ];

@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use anyhow::{Context, Result};
 
-use super::{ALL, DATA_SLOTS, Workload, filler, key};
+use super::{ALL, DATA_SLOTS, Workload, episode, filler, key};
 use crate::swarm::findings::Cause::{DiskFault, Eviction, LostWrites, Migration};
 use crate::swarm::findings::Check;
 use crate::swarm::session::{Outcome, Session, Words, command};
 
 const VALUE_BYTES: usize = 8000;
+/// The index of the first episode with the option `late-fill`.
+const LATE_EPISODE: usize = 2;
 /// Number of keys that one pipeline writes.
 const BATCH_KEYS: usize = 20;
 /// An episode may evict this percentage of the cache beyond what has arrived, for the buffers that count as data.
@@ -30,6 +32,9 @@ impl Workload for Fill {
     fn prepare(&mut self, session: &mut Session<'_>) -> Result<()> {
         let shared = session.shared;
         let is_cache = shared.has("maxmemory-policy");
+        if shared.has("late-fill") && episode(session) < LATE_EPISODE {
+            return Ok(());
+        }
         if self.count(session)? == 0 {
             let percent = match (shared.has("tier-dir"), shared.has("tier-max-size")) {
                 (false, _) => 115,
@@ -68,7 +73,7 @@ impl Workload for Fill {
 
     fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
         let is_cache = session.shared.has("maxmemory-policy");
-        while session.pause(60) {
+        while self.at_start.1 > 0 && session.pause(60) {
             // Reads bring values back from disk.
             let old = rand::RngExt::random_range(&mut session.rng, 0..self.at_start.1);
             let reply = session

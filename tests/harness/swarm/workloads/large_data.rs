@@ -9,7 +9,7 @@ use crate::swarm::session::{Session, command};
 
 const VALUE_BYTES: usize = 20_000;
 /// The data has this percentage of `maxmemory`.
-const SIZE_PERCENT: usize = 130;
+const SIZE_PERCENT: usize = 400;
 /// Number of commands in one pipeline.
 const BATCH_COMMANDS: usize = 25;
 /// Each hash gets this many small changes.
@@ -34,6 +34,13 @@ impl Workload for Overwrites {
             each_hash(session, |key| {
                 format!("HSET {key} text {} changes 0", filler(key.len(), VALUE_BYTES))
             })?;
+            if session.shared.has("appendonly server") {
+                // The log then holds only the changes. A rewrite may be under way already.
+                session
+                    .shared
+                    .admin_session()
+                    .try_call("", &[command("BGREWRITEAOF")]);
+            }
             for change in 1..=CHANGES {
                 each_hash(session, |key| format!("HSET {key} changes {change}"))?;
             }
