@@ -11,7 +11,7 @@ use holdfast_tests::datasets::fill;
 use holdfast_tests::replication::{assert_same, follow, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server, tool};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_for, wait_until};
 
 fn options() -> Options {
     Options::new()
@@ -273,16 +273,21 @@ fn nothing_expires_while_a_primary_loads_its_aof() -> Result<()> {
     wait_for_link(&replica)?;
     let mut client = primary.connect()?;
     client.command("DEBUG SET-ACTIVE-EXPIRE 0")?;
-    let deadline_ms = now_ms() + 2000;
-    let mut lines = vec![
-        format!("SET expired v PXAT {deadline_ms}"),
-        format!("SET kept v PXAT {deadline_ms}"),
-        format!("HSETEX hash PXAT {deadline_ms} FIELDS 1 kept v"),
-    ];
-    lines.extend((0..100).map(|i| format!("SET k{i} v")));
-    lines.extend(["PERSIST kept", "HPERSIST hash FIELDS 1 kept"].map(str::to_owned));
-    let words = |line: &String| line.split(' ').map(str::to_owned).collect();
-    client.pipeline(&lines.iter().map(words).collect::<Vec<Vec<String>>>())?;
+    // Repeat the writes if the machine has stalled for longer than the TTL.
+    let deadline_ms = wait_for("the TTLs are removed in time", || {
+        client.command("FLUSHALL")?;
+        let deadline_ms = now_ms() + 2000;
+        let mut lines = vec![
+            format!("SET expired v PXAT {deadline_ms}"),
+            format!("SET kept v PXAT {deadline_ms}"),
+            format!("HSETEX hash PXAT {deadline_ms} FIELDS 1 kept v"),
+        ];
+        lines.extend((0..100).map(|i| format!("SET k{i} v")));
+        lines.extend(["PERSIST kept", "HPERSIST hash FIELDS 1 kept"].map(str::to_owned));
+        let words = |line: &String| line.split(' ').map(str::to_owned).collect();
+        client.pipeline(&lines.iter().map(words).collect::<Vec<Vec<String>>>())?;
+        Ok((now_ms() < deadline_ms).then_some(deadline_ms))
+    })?;
     wait_for_sync(&primary, &replica)?;
     primary.terminate()?;
     wait_until("the TTLs have passed", || Ok(now_ms() > deadline_ms))?;

@@ -11,7 +11,7 @@ use super::layout::{Layout, Shard};
 use super::loss::{Ending, Failure, Loss, Protection};
 use super::run::{Run, maxmemory};
 use super::stalls::Stopwatch;
-use super::workloads::data_slots;
+use super::workloads::{data_slots, fill};
 
 /// A fault that lasts this long may outlast `cluster-primary-wait-time`, which is 15 s, with the node's restart.
 const LONG_FAULT: Duration = Duration::from_secs(10);
@@ -117,7 +117,9 @@ impl Run<'_> {
             .chain(&events.layout_at_start.shards)
             .flat_map(Shard::members)
             .any(is_small);
-        let is_full = shared.has("fill !tier-dir/tier-max-size") || is_tier_stuck || has_small_member;
+        let is_full = (fill::has_begun(shared) && shared.has("!tier-dir/tier-max-size"))
+            || is_tier_stuck
+            || has_small_member;
         let is_any_key_evicted = shared
             .features
             .0

@@ -240,11 +240,11 @@ impl<'r> Run<'r> {
         for (workload, name) in workloads.iter_mut().zip(&names) {
             let prepared = workload.prepare(&mut shared.session());
             if let Err(error) = prepared {
-                let symptom = format!("{name} cannot prepare: {}", error.root_cause());
+                let symptom = format!("a workload cannot prepare: {}", error.root_cause());
                 shared.suspect(
                     Check::Replies,
                     &symptom,
-                    format!("{error:#}"),
+                    format!("{name}: {error:#}"),
                     &[Cause::SmallSpares],
                 );
                 return None;

@@ -8,7 +8,7 @@ mod collections;
 mod commands;
 mod counters;
 mod documents;
-mod fill;
+pub(super) mod fill;
 mod history;
 mod large_data;
 mod messages;

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use anyhow::{Context, Result};
 
-use super::{ALL, DATA_SLOTS, Workload, episode, filler, key};
+use super::{ALL, DATA_SLOTS, Workload, filler, key};
 use crate::swarm::findings::Cause::{DiskFault, Eviction, LostWrites, Migration};
 use crate::swarm::findings::Check;
-use crate::swarm::session::{Outcome, Session, Words, command};
+use crate::swarm::session::{Outcome, Session, Shared, Words, command};
 
 const VALUE_BYTES: usize = 8000;
 /// The index of the first episode with the option `late-fill`.
@@ -28,11 +28,16 @@ pub(super) struct Fill {
     at_start: (usize, usize),
 }
 
+/// Returns `true` if the scenario has this workload, and the current episode is not before its first.
+pub(in crate::swarm) fn has_begun(shared: &Shared) -> bool {
+    shared.has("fill") && (shared.has("!late-fill") || shared.episode.load(Relaxed) >= LATE_EPISODE)
+}
+
 impl Workload for Fill {
     fn prepare(&mut self, session: &mut Session<'_>) -> Result<()> {
         let shared = session.shared;
         let is_cache = shared.has("maxmemory-policy");
-        if shared.has("late-fill") && episode(session) < LATE_EPISODE {
+        if !has_begun(shared) {
             return Ok(());
         }
         if self.count(session)? == 0 {
