@@ -4,6 +4,7 @@ mod acknowledged_writes;
 mod atomic_slot_migration;
 mod bus;
 mod cluster_wide;
+mod dropping_data;
 mod faults;
 mod lifecycle;
 mod new_shard;

@@ -573,6 +573,8 @@ pub struct Profile {
     pub declines_promotion: bool,
     #[prost(uint64, tag = "5")]
     pub wait_ms: u64,
+    #[prost(uint64, tag = "85")]
+    pub memory_limit_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Entry {

@@ -215,6 +215,7 @@ fn encode_profile(profile: FailoverProfile) -> proto::Profile {
         needs_replica: profile.needs_replica,
         declines_promotion: profile.declines_promotion,
         wait_ms: profile.wait_ms,
+        memory_limit_bytes: profile.memory_limit_bytes,
     }
 }
 
@@ -224,6 +225,7 @@ fn decode_profile(m: Option<proto::Profile>) -> Result<FailoverProfile, Malforme
         needs_replica: m.needs_replica,
         declines_promotion: m.declines_promotion,
         wait_ms: m.wait_ms,
+        memory_limit_bytes: m.memory_limit_bytes,
     })
 }
 

@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 
 use holdfast_base_algorithms::numeric::bytes_human;
 use holdfast_cluster_state::SlotSet;
-use holdfast_cluster_state::state::{ClusterState, Node};
+use holdfast_cluster_state::state::{ClusterState, Dropped, Node};
 
-use crate::situation::{Shard, Situation};
+use crate::situation::{Shard, Situation, limit_bytes};
 use crate::{Facts, Health, Step, StepAction, address};
 
 /// The weight of a slot without its data. Empty shards then get equal numbers of slots.
@@ -84,13 +84,18 @@ impl<'s> Situation<'s> {
         if self.health(from.primary()) < Health::Up {
             return Err(self.unhealthy(from));
         }
-        let copies = self.copies(from).min(self.wanted(from));
-        let is_safe = |to: &&Shard<'s>| self.health(to.primary()) >= Health::Up && self.copies(to) >= copies;
+        let is_safe = |to: &&Shard<'s>| {
+            let dropped = Dropped::Slots {
+                from: from.group.id,
+                to: to.group.id,
+            };
+            self.health(to.primary()) >= Health::Up && self.check_drop(dropped, 0).is_ok()
+        };
         let mut targets: Vec<_> = self.active.iter().filter(is_safe).collect();
         targets.sort_by_cached_key(|to| self.weight(&to.slots));
         let smallest = targets.first().ok_or_else(|| {
             format!(
-                "no other shard has {copies} copies in sync for the slots of {}. Start or add replicas",
+                "no other shard has enough copies in sync for the slots of {}. Start or add replicas",
                 from.name()
             )
         })?;
@@ -217,9 +222,9 @@ impl<'s> Situation<'s> {
             .iter()
             .filter(|node| self.health(node) > Health::Down)
             .map(|node| {
-                let facts = self.facts.of(node.id);
+                let used_bytes = self.facts.of(node.id).used_bytes;
                 (
-                    (facts.limit_bytes / 100 * MAX_FILL_PERCENT).saturating_sub(facts.used_bytes),
+                    (limit_bytes(node) / 100 * MAX_FILL_PERCENT).saturating_sub(used_bytes),
                     *node,
                 )
             });
@@ -233,7 +238,7 @@ impl<'s> Situation<'s> {
         format!(
             "too little memory: {} would use more than {MAX_FILL_PERCENT} % of its {}. Raise maxmemory, or add nodes",
             address(node),
-            bytes_human(self.facts.of(node.id).limit_bytes)
+            bytes_human(limit_bytes(node))
         )
     }
 
@@ -255,10 +260,16 @@ impl<'s> Situation<'s> {
                 )
             }
             Some(node) => format!("{} is down. Start it, or replace it", address(node)),
-            None => format!(
-                "{} has no in-sync replica that may be promoted. Add one",
-                shard.name()
-            ),
+            None => match shard.members.iter().find(|node| !self.fits(node, shard)) {
+                Some(node) => format!(
+                    "{} has too little memory for its copy. Raise its maxmemory, or replace it",
+                    address(node)
+                ),
+                None => format!(
+                    "{} has no in-sync replica that may be promoted. Add one",
+                    shard.name()
+                ),
+            },
         }
     }
 

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use holdfast_cluster_state::placement::neighbors;
-use holdfast_cluster_state::state::{DepartureCause, Node};
+use holdfast_cluster_state::state::{DepartureCause, Dropped, Node};
 
 use crate::situation::{Shard, Situation};
 use crate::{Health, Step, StepAction, address, predecessors};
@@ -232,8 +232,10 @@ impl<'s> Situation<'s> {
                         predecessors(self.state, node).next().is_none(),
                     )
                 });
-                let node = *leaving.first()?;
-                // Each new copy releases one dead member.
+                let needed_bytes = self.needed_bytes(shard);
+                let may_go = |node: &&Node| self.check_drop(Dropped::Copy(node.id), needed_bytes).is_ok();
+                let node = leaving.into_iter().find(may_go)?;
+                // A member that is no copy may become one again, so each new copy releases only one of them.
                 let remaining = self.copies(shard) - usize::from(self.is_copy(node)) + dead.saturating_sub(1);
                 if remaining < self.wanted(shard) {
                     return None;
@@ -252,7 +254,12 @@ impl<'s> Situation<'s> {
     /// Iterates over the replicas that can become the shard's primary.
     pub(crate) fn heirs(&self, shard: &Shard<'s>) -> impl Iterator<Item = &'s Node> {
         let replicas = shard.members[1..].iter().copied();
-        replicas.filter(|node| self.stays(node) && self.is_copy(node) && !node.profile.declines_promotion)
+        replicas.filter(move |node| {
+            self.stays(node)
+                && self.is_copy(node)
+                && self.fits(node, shard)
+                && !node.profile.declines_promotion
+        })
     }
 }
 

@@ -45,8 +45,6 @@ pub struct NodeFacts {
     pub wants_to_leave: bool,
     /// The memory in use.
     pub used_bytes: u64,
-    /// The memory that the node may use.
-    pub limit_bytes: u64,
 }
 
 /// The facts about a cluster.

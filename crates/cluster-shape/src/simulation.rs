@@ -8,7 +8,7 @@ use holdfast_cluster_state::state::testing::node;
 use rand::RngExt;
 
 use crate::{ShapeChange, ShapeRequest};
-use world::{DELAY_SECONDS, World};
+use world::{Bug, DELAY_SECONDS, World};
 
 fn seeds() -> impl Iterator<Item = u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
@@ -135,17 +135,63 @@ fn a_drain_needs_enough_copies_and_memory() {
             ..ShapeChange::default()
         }))
         .unwrap();
-    world.limit_bytes = world.sizes()[2] * 3 / 2;
+    let size = world.sizes()[2];
+    world.set_limits(size * 3 / 2);
     assert!(
         world
             .request(drain([1, 3]))
             .unwrap_err()
             .contains("too little memory")
     );
-    world.limit_bytes = world.sizes()[2] * 2;
+    world.set_limits(size * 2);
     world.request(drain([1, 3])).unwrap();
     world.settle();
     world.assert_shape(2);
+}
+
+/// Removes a shard. During the first migration, the target loses its replica, or else the slots outgrow it.
+fn disturb_a_migration(seed: u64, loses_replica: bool, bug: Option<Bug>) {
+    let mut world = World::new(seed, 3, 2);
+    world.bug = bug;
+    let limit_bytes = world.sizes()[2] * 4;
+    world.set_limits(limit_bytes);
+    let fewer = ShapeChange {
+        shards: Some(Some(2)),
+        ..ShapeChange::default()
+    };
+    world.request(ShapeRequest::Shape(fewer)).unwrap();
+    let started = (0..10 * DELAY_SECONDS).find_map(|_| {
+        world.run(1);
+        world.state.migrations.values().next().cloned()
+    });
+    let migration = started.unwrap();
+    if loses_replica {
+        world
+            .down
+            .extend(&world.state.node_groups[&migration.to].replicas);
+    } else {
+        world.slot_bytes[usize::from(migration.slots.iter().next().unwrap())] += limit_bytes;
+    }
+    world.run(2 * DELAY_SECONDS);
+}
+
+#[test]
+fn a_migration_stops_if_its_target_loses_a_replica_or_runs_out_of_memory() {
+    for seed in seeds().take(4) {
+        disturb_a_migration(seed, seed.is_multiple_of(2), None);
+    }
+}
+
+#[test]
+#[should_panic(expected = "a migration dropped a copy")]
+fn the_simulation_finds_copies_that_are_counted_only_when_planning() {
+    disturb_a_migration(1, true, Some(Bug::CountsCopiesOnlyWhenPlanning));
+}
+
+#[test]
+#[should_panic(expected = "a migration dropped a copy")]
+fn the_simulation_finds_memory_that_is_checked_only_when_planning() {
+    disturb_a_migration(1, false, Some(Bug::ChecksMemoryOnlyWhenPlanning));
 }
 
 #[test]

@@ -2,10 +2,10 @@
 //!
 //! Must not know: the rules.
 
-use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::{
-    ClusterState, Departure, DepartureCause, Intent, Node, NodeGroup, Voting,
+    ClusterState, Departure, DepartureCause, DropRefusal, Dropped, Intent, Node, NodeGroup, Observed, Voting,
 };
+use holdfast_cluster_state::{NodeId, SlotSet};
 
 use crate::{Facts, Health, Step, StepAction, address};
 
@@ -113,13 +113,20 @@ impl<'s> Situation<'s> {
 
     /// Returns the number of copies that a shard must have.
     pub(crate) fn wanted(&self, shard: &Shard<'_>) -> usize {
-        let promised = shard
-            .members
-            .iter()
-            .filter_map(|node| Some(self.departure(node)?.copies));
-        self.intent
-            .shape
-            .map_or_else(|| promised.max().unwrap_or(1), |shape| shape.replicas + 1)
+        self.state.intended_copies(shard.group)
+    }
+
+    /// Checks that the data may be dropped by the facts, and also by the state alone, which decides the step's entry.
+    pub(crate) fn check_drop(&self, dropped: Dropped, needed_bytes: u64) -> Result<usize, DropRefusal> {
+        let has_data = &|id: NodeId| self.is_copy(&self.state.nodes[&id]);
+        self.state.check_drop(dropped, Observed::NOTHING)?;
+        self.state.check_drop(
+            dropped,
+            Observed {
+                has_data,
+                needed_bytes,
+            },
+        )
     }
 
     /// Returns `true` if the shard needs another node.
@@ -182,11 +189,15 @@ impl<'s> Situation<'s> {
             || self.idle.iter().map(Shard::primary).any(is_coming)
     }
 
+    /// Returns the memory that a copy of the shard needs, in bytes.
+    pub(crate) fn needed_bytes(&self, shard: &Shard<'_>) -> u64 {
+        let used_bytes = self.facts.of(shard.group.primary).used_bytes;
+        used_bytes.min(limit_bytes(shard.primary()))
+    }
+
     /// Returns `true` if `node` has the memory for a copy of the shard.
     pub(crate) fn fits(&self, node: &Node, shard: &Shard<'_>) -> bool {
-        let primary = self.facts.of(shard.group.primary);
-        shard.slots.is_empty()
-            || self.facts.of(node.id).limit_bytes >= primary.used_bytes.min(primary.limit_bytes)
+        shard.slots.is_empty() || limit_bytes(node) >= self.needed_bytes(shard)
     }
 
     /// Returns the number of primaries on the host of `node`.
@@ -230,4 +241,9 @@ impl<'s> Situation<'s> {
             intent.departures.insert(node.id, departure)
         })
     }
+}
+
+/// Returns the memory that the node may use.
+pub(crate) fn limit_bytes(node: &Node) -> u64 {
+    node.profile.memory_limit_bytes
 }

@@ -4,6 +4,7 @@
 //! node.rs node_group.rs migration.rs   the data model        outcome.rs     changes and rejection reasons
 //! entry.rs                        log entries           apply/         validates and applies entries, by topic
 //! view.rs                         one node's view       invariants.rs  invariants after every entry
+//! dropping.rs                     decides whether data may be dropped
 //! former.rs                       roles and slots from a former Redis Cluster
 //! intent.rs                       the stated shape, and the changes under way
 //! lineage.rs                      the replication histories of a node group
@@ -15,6 +16,7 @@
 //! Must not know: clocks, randomness, Raft, sockets, node liveness.
 
 mod apply;
+mod dropping;
 mod entry;
 mod former;
 mod intent;
@@ -36,6 +38,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+pub use dropping::{DropRefusal, Dropped, Observed};
 pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
 pub use former::{Former, FormerCluster};
 pub use intent::{Departure, DepartureCause, Intent, Shape};

@@ -127,6 +127,10 @@ pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
             || config.replica_priority() == 0
             || cluster.engine.shutdown_elapsed().is_some(),
         wait_ms: config.cluster_primary_wait_ms(),
+        memory_limit_bytes: match config.tier_dir() {
+            Some(_) => u64::MAX,
+            None => cluster.engine.memory_limit(),
+        },
     }
 }
 

@@ -30,21 +30,23 @@ pub async fn notify_primary(cluster: &Cluster, primary: NodeId) {
     let _learns_it_later = requests::send(cluster, primary, NodeRequest::ApplyState, timeout).await;
 }
 
-/// Returns the number of replicas that must still acknowledge the log up to `offset`. Every in-sync replica must, and
-/// at least `required` replicas in total. Outside the in-sync set, only a replica that declines promotion counts.
-pub fn lacking(cluster: &Cluster, view: &View, offset: u64, required: usize) -> usize {
-    let Some(node_group) = view.my_node_group() else {
-        return required;
-    };
-    let (mut members, mut others) = (0, 0);
-    for (node, replica) in connected(cluster, &node_group.replicas) {
-        if replica.acked() >= offset {
-            let is_member = node_group.in_sync.contains(&node);
-            members += usize::from(is_member);
-            others += usize::from(!is_member && declines_promotion(view, node));
-        }
-    }
-    (node_group.in_sync.len() - members).max(required.saturating_sub(members + others))
+/// Returns this primary's replicas that have acknowledged the log up to `offset`.
+pub(crate) fn having(cluster: &Cluster, view: &View, offset: u64) -> BTreeSet<NodeId> {
+    let replicas = view
+        .my_node_group()
+        .map(|group| connected(cluster, &group.replicas));
+    let acked = replicas
+        .into_iter()
+        .flatten()
+        .filter(|(_, replica)| replica.acked() >= offset);
+    acked.map(|(node, _)| node).collect()
+}
+
+/// Returns the number of in-sync replicas that must still acknowledge the log up to `offset`.
+pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
+    let having = having(cluster, view, offset);
+    view.my_node_group()
+        .map_or(0, |group| group.in_sync.difference(&having).count())
 }
 
 /// Returns `true` if this node is a replica that could not take over its primary's slots at a shutdown. To take over,

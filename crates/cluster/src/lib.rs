@@ -155,6 +155,16 @@ impl Cluster {
         self.routing.view()
     }
 
+    /// Returns the memory that counts toward this node's limit, in bytes.
+    fn used_bytes(&self) -> u64 {
+        holdfast_base_threads::memory::used().saturating_sub(self.engine.uncounted_bytes())
+    }
+
+    /// Returns `false` if the node is considered dead.
+    fn is_up(&self, view: &View, node: NodeId) -> bool {
+        node == view.me || !self.plane().peer(node).failed
+    }
+
     /// Creates the cluster state with the given control plane.
     fn new(
         this: &Weak<Self>,

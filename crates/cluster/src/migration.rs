@@ -9,6 +9,7 @@
 //! entry Begin  -> export   the source's thread: connects, snapshot, log, handoff, entry Commit
 //!                 sender   its connection       filter   the slots' part of the log
 //!              -> import   the target's session: writes to slots that it does not serve yet
+//! by_key       the condition under which MIGRATE deletes a key
 //! table        status for CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION STATUS
 //! ```
 //!
@@ -16,6 +17,7 @@
 //!
 //! Must not know: how nodes agree.
 
+pub mod by_key;
 mod export;
 pub mod filter;
 mod sender;

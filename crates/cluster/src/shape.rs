@@ -107,7 +107,7 @@ pub async fn request(
 
 /// Returns how many live nodes the shards lack for the stated shape.
 pub fn missing_replicas(cluster: &Cluster, view: &View) -> usize {
-    holdfast_cluster_shape::missing_replicas(&view.state, |id| is_up(cluster, view, id))
+    holdfast_cluster_shape::missing_replicas(&view.state, |id| cluster.is_up(view, id))
 }
 
 /// Returns `true` while this node has yet to fill a gap in the shape: as a missing replica, or in the place of its former
@@ -124,16 +124,12 @@ pub fn is_awaited(cluster: &Cluster, view: &View) -> bool {
         || is_spare && missing_replicas(cluster, view) > 0
 }
 
-fn is_up(cluster: &Cluster, view: &View, node: NodeId) -> bool {
-    node == view.me || !cluster.plane().peer(node).failed
-}
-
 /// Updates the history of the nodes' health, and returns their health.
 fn observe(cluster: &Cluster, view: &View) -> BTreeMap<NodeId, Health> {
     let delay_ms = cluster.engine.config.cluster_heal_delay().as_millis() as u64;
     cluster.shape.history.lock().observe(
         &view.state,
-        |id| is_up(cluster, view, id),
+        |id| cluster.is_up(view, id),
         monotonic_ms(),
         delay_ms,
     )

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_cluster_state::state::testing::{newcomer, set_voters};
-use holdfast_cluster_state::state::{ClusterEntry, ClusterState, NodeGroup, Rejected, Shape};
+use holdfast_cluster_state::state::{
+    ClusterEntry, ClusterState, DropRefusal, Migration, NodeGroup, Observed, Rejected, Shape,
+};
 use holdfast_cluster_state::{ClusterId, NodeId, SLOTS, placement};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -12,11 +14,18 @@ use crate::{Facts, HealthHistory, NodeFacts, Plan, ShapeRequest, Step, StepActio
 
 pub(super) const DELAY_SECONDS: u64 = 10;
 
+/// A fault that is put into the simulated server, to show that the simulation finds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bug {
+    CountsCopiesOnlyWhenPlanning,
+    ChecksMemoryOnlyWhenPlanning,
+}
+
 pub(super) struct World {
     pub rng: StdRng,
     pub state: ClusterState,
     pub slot_bytes: Vec<u64>,
-    pub limit_bytes: u64,
+    pub bug: Option<Bug>,
     pub delay_seconds: u64,
     pub down: BTreeSet<NodeId>,
     pub own_keys: BTreeSet<NodeId>,
@@ -38,7 +47,7 @@ impl World {
             slot_bytes: (0..SLOTS).map(|_| rng.random_range(0..200_000)).collect(),
             rng,
             state: ClusterState::empty(ClusterId::from_bytes([9; 20])),
-            limit_bytes: u64::MAX,
+            bug: None,
             delay_seconds: DELAY_SECONDS,
             down: BTreeSet::new(),
             own_keys: BTreeSet::new(),
@@ -84,6 +93,18 @@ impl World {
             let (node, endpoint) = (self.join(0), self.state.nodes[&id].endpoint.clone());
             self.apply(ClusterEntry::NodeInfo { node, endpoint });
             self.progress();
+        }
+    }
+
+    pub(super) fn set_limit(&mut self, node: NodeId, bytes: u64) {
+        let mut profile = self.state.nodes[&node].profile;
+        profile.memory_limit_bytes = bytes;
+        self.apply(ClusterEntry::Profile { node, profile });
+    }
+
+    pub(super) fn set_limits(&mut self, bytes: u64) {
+        for node in self.state.nodes.clone().into_keys() {
+            self.set_limit(node, bytes);
         }
     }
 
@@ -219,7 +240,6 @@ impl World {
                     health,
                     has_keys,
                     used_bytes,
-                    limit_bytes: self.limit_bytes,
                     ..NodeFacts::default()
                 },
             );
@@ -254,12 +274,7 @@ impl World {
                 .iter()
                 .all(|id| self.is_up(self.state.node_groups[id].primary));
             if can_run && self.rng.random_bool(0.5) {
-                let (id, reason) = (migration.id, "too few copies".to_owned());
-                if self.state.missing_replicas(&migration) == 0 {
-                    self.apply(ClusterEntry::MigrationCommit { id });
-                } else if self.seconds.is_multiple_of(DELAY_SECONDS) {
-                    self.apply(ClusterEntry::MigrationCancel { id, reason });
-                }
+                self.finish(&migration);
             }
         }
         let voters: Vec<_> = self
@@ -271,6 +286,38 @@ impl World {
             .collect();
         if voters.len() > 1 {
             self.apply(ClusterEntry::SetVoters { voters });
+        }
+    }
+
+    /// Commits a migration as its source does, or waits for the target's replicas, or cancels it.
+    fn finish(&mut self, migration: &Migration) {
+        let [from, to] = [migration.from, migration.to].map(|id| self.state.node_groups[&id].clone());
+        let mut slots = self.state.slots_of(to.id);
+        slots.extend_from(&migration.slots);
+        let bytes: u64 = slots.iter().map(|slot| self.slot_bytes[usize::from(slot)]).sum();
+        let needed = self.live_copies(&from).min(self.copies);
+        if self.bug == Some(Bug::CountsCopiesOnlyWhenPlanning) {
+            // With a single copy on the source, any target is enough.
+            self.state.node_groups.get_mut(&from.id).unwrap().in_sync.clear();
+        }
+        let observed = Observed {
+            has_data: &|id: NodeId| self.is_up(id),
+            needed_bytes: bytes * u64::from(self.bug != Some(Bug::ChecksMemoryOnlyWhenPlanning)),
+        };
+        let id = migration.id;
+        match self.state.check_drop(migration.dropped(), observed) {
+            Ok(_) => {
+                self.apply(ClusterEntry::MigrationCommit { id });
+                let fits = |id: &NodeId| self.state.nodes[id].profile.memory_limit_bytes >= bytes;
+                let heirs = to.in_sync.iter().chain([&to.primary]);
+                let copies = heirs.filter(|id| self.is_up(**id) && fits(id)).count();
+                assert!(copies >= needed, "a migration dropped a copy");
+            }
+            Err(DropRefusal::Copies(_)) if !self.seconds.is_multiple_of(DELAY_SECONDS) => {}
+            Err(refusal) => {
+                let reason = refusal.to_string();
+                self.apply(ClusterEntry::MigrationCancel { id, reason });
+            }
         }
     }
 

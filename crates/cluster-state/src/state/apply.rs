@@ -11,7 +11,9 @@ mod migrations;
 mod node_groups;
 mod slots;
 
-use super::{Applied, ClusterChange, ClusterEntry, ClusterState, Fence, Node, NodeGroup, Rejected};
+use super::{
+    Applied, ClusterChange, ClusterEntry, ClusterState, Dropped, Fence, Node, NodeGroup, Observed, Rejected,
+};
 use crate::ids::{NodeGroupId, NodeId, RaftId};
 
 type Outcome = Result<Vec<ClusterChange>, Rejected>;
@@ -82,6 +84,10 @@ impl ClusterState {
             ClusterEntry::RaiseLevel { level } => Ok(self.raise_level(*level)),
             ClusterEntry::SetIntent(intent) => Ok(self.set_intent(intent)),
             ClusterEntry::Guarded { revision, entry } if *revision == self.revision_for(entry) => {
+                // Only the planner guards this entry. An operator may take any replica out of its shard.
+                if let ClusterEntry::Detach { node, .. } = **entry {
+                    self.check_drop(Dropped::Copy(node), Observed::NOTHING)?;
+                }
                 return self.apply(index, entry);
             }
             ClusterEntry::Guarded { .. } => Err(Rejected::StateChanged),

@@ -39,6 +39,16 @@ pub struct Migration {
     pub begun: u64,
 }
 
+impl Migration {
+    /// Returns the data that the source drops after the commit.
+    pub fn dropped(&self) -> super::Dropped {
+        super::Dropped::Slots {
+            from: self.from,
+            to: self.to,
+        }
+    }
+}
+
 /// The MIGRATING and IMPORTING marks that CLUSTER SETSLOT has set on one slot. The marks survive a failover because
 /// they refer to node groups rather than nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -95,6 +95,8 @@ pub struct FailoverProfile {
     pub declines_promotion: bool,
     /// The value of `cluster-primary-wait-time`, in ms. `u64::MAX` means forever.
     pub wait_ms: u64,
+    /// The memory that the node may use, in bytes. `u64::MAX` if it is not known yet, or if values can move to disk.
+    pub memory_limit_bytes: u64,
 }
 
 impl Default for FailoverProfile {
@@ -104,6 +106,7 @@ impl Default for FailoverProfile {
             needs_replica: false,
             declines_promotion: false,
             wait_ms: 15_000,
+            memory_limit_bytes: u64::MAX,
         }
     }
 }

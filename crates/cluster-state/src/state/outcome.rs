@@ -164,9 +164,9 @@ pub enum Rejected {
     /// The replica may lack acknowledged writes.
     #[error("Replica {0} is not in sync")]
     NotInSync(NodeId),
-    /// The source of a migration would delete keys of which the target has too few copies.
-    #[error("The target of the migration has too few replicas in sync")]
-    TooFewCopies,
+    /// A node would drop data that must be kept.
+    #[error("The data must stay where it is: {0}")]
+    Drop(#[from] super::DropRefusal),
     /// The voter list would be empty or contain a duplicate.
     #[error("Invalid set of voters")]
     InvalidVoters,

@@ -174,7 +174,8 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
             profile: super::FailoverProfile {
                 needs_replica: flags[0],
                 declines_promotion: flags[1],
-                wait_ms
+                wait_ms,
+                memory_limit_bytes: wait_ms + 1
             }
         }),
         (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, incarnation)| ClusterEntry::Failover {

@@ -261,7 +261,7 @@ fn a_migration_commits_only_while_the_target_has_enough_replicas_in_sync() {
         let refusal = apply(&mut state.clone(), &ClusterEntry::MigrationCommit { id }).err();
         assert_eq!(
             refusal,
-            (!may_commit).then_some(Rejected::TooFewCopies),
+            (!may_commit).then_some(Rejected::Drop(DropRefusal::Copies(1))),
             "{entry:?}"
         );
     }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_cluster_state::MigrationId;
-use holdfast_cluster_state::state::ClusterEntry;
-use holdfast_engine::routing::import::Importing;
+use holdfast_cluster_state::state::{ClusterEntry, DropRefusal, Observed};
+use holdfast_cluster_state::{MigrationId, NodeId};
+use holdfast_engine::routing::import::{Importing, RESERVE_DIVISOR};
 
 use super::{Migrations, is_incoming};
-use crate::Cluster;
+use crate::{Cluster, in_sync};
 
 /// The reason why this node cannot start importing a migration's slots.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,6 +90,39 @@ pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> R
     }
     migrations.table.record_contact(importing.id, now_ms);
     Ok(())
+}
+
+/// Returns the number of replicas that must still acknowledge the log up to `offset`, before the source of the migration
+/// may drop its keys.
+///
+/// # Errors
+/// Returns an error reply if waiting for replicas cannot help.
+pub fn lacking_replicas(cluster: &Cluster, id: MigrationId, offset: u64) -> Result<usize, String> {
+    let view = cluster.view();
+    let Some(migration) = view.state.migrations.get(&id) else {
+        return Err("ERR the migration has finished".to_owned());
+    };
+    let (having, used_bytes) = (in_sync::having(cluster, &view, offset), cluster.used_bytes());
+    let is_own_replica = |node| {
+        view.my_node_group()
+            .is_some_and(|group| group.replicas.contains(&node))
+    };
+    let observed = Observed {
+        has_data: &|node: NodeId| !is_own_replica(node) || having.contains(&node),
+        needed_bytes: used_bytes + used_bytes / (RESERVE_DIVISOR - 1),
+    };
+    let missing = match view.state.check_drop(migration.dropped(), observed) {
+        Ok(_) => 0,
+        Err(DropRefusal::Copies(missing)) => missing,
+        Err(DropRefusal::Memory(node)) => {
+            return Err(format!(
+                "OOM on node {node}, the imported keys would fill more than 95 % of 'maxmemory'."
+            ));
+        }
+        Err(refusal @ DropRefusal::NotCopied) => return Err(format!("ERR {refusal}")),
+    };
+    // Any in-sync replica may be promoted, so all of them need the keys.
+    Ok(missing.max(in_sync::lacking(cluster, &view, offset)))
 }
 
 /// Catches up with the Raft log, and returns `true` if the migration has not finished.

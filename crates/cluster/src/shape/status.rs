@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_cluster_shape::{Health, Plan, Step, StepAction, address, next_step, risks};
-use holdfast_cluster_state::state::{Node, Voting};
+use holdfast_cluster_state::state::{Node, Observed, Voting};
 use holdfast_cluster_state::{NodeGroupId, NodeId};
 use holdfast_engine::routing::endpoint;
 use serde_json::{Value, json};
@@ -121,9 +121,9 @@ impl Survey {
         };
         let migrations = state.migrations.values().filter_map(|migration| {
             let (from, to) = (primary(migration.from)?, primary(migration.to)?);
-            let wait = match state.missing_replicas(migration) {
-                0 => String::new(),
-                missing => format!(", which needs {missing} more of its replicas in sync"),
+            let wait = match state.check_drop(migration.dropped(), Observed::NOTHING) {
+                Ok(_) => String::new(),
+                Err(refusal) => format!(", but {refusal}"),
             };
             Some(format!(
                 "Moving {} slots from {from} to {to}{wait}",

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_base_threads::budget::{MemoryBudget, MemoryPool};
-use holdfast_base_threads::{blocking, control, memory};
+use holdfast_base_threads::{blocking, control};
 use holdfast_cluster_shape::{Facts, Health, NodeFacts, address};
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::View;
@@ -47,8 +47,6 @@ pub(super) struct NodeReport {
     pub keys: u64,
     pub used_bytes: u64,
     pub limit_bytes: u64,
-    /// True if values move to disk when memory is full.
-    has_tier: bool,
     /// True while the node loads its files or shuts down.
     is_unavailable: bool,
     is_catching_up: bool,
@@ -122,7 +120,6 @@ impl NodeReport {
             is_cleaning_up: self.is_cleaning_up,
             wants_to_leave: self.wants_to_leave,
             used_bytes: self.used_bytes,
-            limit_bytes: if self.has_tier { u64::MAX } else { self.limit_bytes },
         }
     }
 }
@@ -207,9 +204,8 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         version: holdfast_engine::VERSION.to_owned(),
         feature_level: cluster.plane().group().feature_level,
         keys,
-        used_bytes: memory::used().saturating_sub(engine.uncounted_bytes()),
+        used_bytes: cluster.used_bytes(),
         limit_bytes: engine.memory_limit(),
-        has_tier: engine.config.tier_dir().is_some(),
         is_unavailable,
         is_catching_up: in_sync::is_catching_up(cluster, &view),
         is_cleaning_up: view.is_primary() && slots.is_empty() && (is_deleting || has_transactions),

@@ -8,7 +8,6 @@ use holdfast_commands::restored_feature;
 use holdfast_commands::spec::{CommandGroup, Flags, ValueNeed};
 use holdfast_resp::{Frame, OwnedFrame, Proto};
 use holdfast_scripting::ScriptFlags;
-use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::features::DataFeature;
 use holdfast_storage::keyspace::{HashedKey, Locked};
 use holdfast_storage::value::ExtensionKind;
@@ -20,6 +19,7 @@ use crate::client::flag;
 use crate::cold::command::{queued, read_values};
 use crate::engine::eviction::EvictionOutcome;
 use crate::registry::{CommandEntry, KeyPlan};
+use crate::routing::import::RESERVE_DIVISOR;
 use crate::routing::route::Redirect;
 use crate::routing::waiters;
 use crate::session::Session;
@@ -33,8 +33,6 @@ type Checked = Result<(), Denial>;
 const NOAUTH: &str = "NOAUTH Authentication required.";
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// A slot import leaves `maxmemory / IMPORT_RESERVE_DIVISOR` free, so that the import fails before the clients do.
-const IMPORT_RESERVE_DIVISOR: u64 = 20;
 const IMPORT_OOM: &str = "OOM the imported keys would fill more than 95 % of 'maxmemory'.";
 
 /// How long a client is exempt from throttling after it has been delayed, in ms. This lets the rest of its pipeline run
@@ -230,8 +228,8 @@ fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
         Some(_) | None => entry.is(Flags::DENYOOM),
     };
-    if w.command.imports_slots && w.settings.policy == EvictionPolicy::NoEviction && needs_memory() {
-        let limit = w.settings.maxmemory - w.settings.maxmemory / IMPORT_RESERVE_DIVISOR;
+    if w.command.imports_slots && needs_memory() {
+        let limit = w.settings.maxmemory - w.settings.maxmemory / RESERVE_DIVISOR;
         deny_if(session.engine.lacks_room(limit), IMPORT_OOM)?;
     }
     // While nothing can be evicted, commands that need no memory check at most once per millisecond.

@@ -13,6 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use holdfast_cluster_state::{MigrationId, SlotSet};
 use holdfast_resp::DecodeLimits;
 
+/// An import leaves `maxmemory / RESERVE_DIVISOR` free, so that it fails before clients do, or keys are evicted.
+pub const RESERVE_DIVISOR: u64 = 20;
+
 /// The state of an import session.
 #[derive(Debug)]
 pub struct Importing {

@@ -6,6 +6,8 @@
 //! The keys are serialized while their shards are locked. Clients can still use the keys on this server during the
 //! transfer, even if the slot is migrating. If a key is modified during the transfer, it is sent again. If a key is
 //! deleted during the transfer, it is also deleted on the target. No acknowledged write is lost.
+//!
+//! A key that moves to another node of the cluster is deleted only once the replicas of that node have it too.
 
 mod kept;
 mod target;
@@ -16,8 +18,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::OptionFuture;
 use holdfast_base_net::bind;
-use holdfast_cluster::KeyMoves;
-use holdfast_cluster_state::state::Route;
+use holdfast_cluster::migration::by_key;
+use holdfast_cluster::{Cluster, KeyMoves};
+use holdfast_cluster_state::state::{DropRefusal, Route};
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
@@ -33,6 +36,7 @@ use holdfast_resp::Reply;
 use holdfast_storage::cold::ColdRef;
 use holdfast_storage::data::WarmError;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::slot::key_slot;
 use rustls::ClientConfig;
 
 use self::target::{Address, DumpedKey, MigrateTarget, TargetError};
@@ -123,6 +127,7 @@ struct MigrateRequest {
     compress: bool,
     dialect: Dialect,
     keys: Vec<Box<[u8]>>,
+    cluster: Option<Arc<Cluster>>,
 }
 
 impl MigrateRequest {
@@ -131,6 +136,7 @@ impl MigrateRequest {
         from_db: u32,
         limits: &Limits,
         tls: Option<Arc<ClientConfig>>,
+        cluster: Option<Arc<Cluster>>,
     ) -> Result<Self, CmdError> {
         let (mut copy, mut replace, mut auth) = (false, false, Vec::new());
         let mut keys = vec![Box::from(args.get(3))];
@@ -180,7 +186,22 @@ impl MigrateRequest {
             compress: limits.rdb_compression,
             dialect: limits.rdb_dialect,
             keys,
+            cluster,
         })
+    }
+
+    /// Returns the cluster and the slot of the keys, if this is a cluster node that will delete them.
+    fn source_slot(&self) -> Option<(&Cluster, u16)> {
+        let cluster = self.cluster.as_deref().filter(|_| !self.copy)?;
+        Some((cluster, key_slot(self.keys.first()?)))
+    }
+
+    /// Returns the number of the target's replicas that must have the keys before they are deleted here.
+    fn required_replicas(&self) -> Result<usize, MigrateError> {
+        let required = self
+            .source_slot()
+            .map(|(cluster, slot)| by_key::required_replicas(cluster, slot));
+        Ok(required.transpose()?.unwrap_or(0))
     }
 
     fn shards(&self, keyspace: &Keyspace) -> ShardSet {
@@ -230,7 +251,8 @@ fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
 fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
-    let plan = MigrateRequest::parse(args, call.session.db, &call.w.settings.limits, tls)?;
+    let cluster = server.cluster.get().cloned();
+    let plan = MigrateRequest::parse(args, call.session.db, &call.w.settings.limits, tls, cluster)?;
     let moves = server.cluster.get().map(|cluster| Arc::clone(&cluster.key_moves));
     // Migrate synchronously if the command runs inside EXEC or a script.
     if call.locked.is_some() {
@@ -243,6 +265,9 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let proto = call.session.proto;
     call.reply_later(async move {
+        if let Some((cluster, slot)) = transfer.plan.source_slot() {
+            by_key::wait_for_replicas(cluster, slot, transfer.plan.address.time_limit).await;
+        }
         let _key_move = OptionFuture::from(moves.map(KeyMoves::begin)).await;
         let result = transfer.run().await;
         let mut reply = Reply::new(Vec::new(), proto);
@@ -327,7 +352,7 @@ fn pack(
 
 /// The result of sending a batch of serialized keys.
 struct Sent {
-    /// Indices of the keys that the target accepted.
+    /// Indices of the keys that the target accepted, and that enough of its replicas have.
     arrived: Vec<usize>,
     /// The first error reply.
     refused: Option<TargetError>,
@@ -335,13 +360,23 @@ struct Sent {
     ended: Result<(), TargetError>,
 }
 
-async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool) -> Sent {
+async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool, replicas: usize) -> Sent {
     let (mut arrived, mut refused) = (Vec::new(), None);
     let ended = target.deliver(dumps, replace, |i, answer| match answer {
         Ok(()) => arrived.push(i),
         Err(text) => refused = refused.take().or(Some(dumps[i].refusal(text))),
     });
     let ended = ended.await;
+    if replicas > 0 && !arrived.is_empty() {
+        let confirmed = match &ended {
+            Ok(()) => target.confirm(replicas).await,
+            Err(error) => Err(error.clone()),
+        };
+        if let Err(error) = confirmed {
+            arrived.clear();
+            refused = refused.or(Some(error));
+        }
+    }
     Sent {
         arrived,
         refused,
@@ -354,7 +389,8 @@ fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Work
     if dumps.is_empty() {
         return no_key(&mut w.reply);
     }
-    let sent = send_blocking(plan, &dumps)?;
+    let replicas = plan.required_replicas().map_err(ServerError::new)?;
+    let sent = send_blocking(plan, &dumps, replicas)?;
     let keys: Vec<&[u8]> = sent.arrived.iter().map(|&i| &*dumps[i].key).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
     match sent.refused.or(sent.ended.err()) {
@@ -368,14 +404,14 @@ fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Work
 
 /// Sends the serialized keys. The calling thread blocks and keeps all its locks. The I/O runs on a helper thread,
 /// because the calling thread is already inside an event loop and cannot run a second one.
-fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
+fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey], replicas: usize) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
         let thread = holdfast_base_threads::spawn_scoped(scope, "migrate", || {
             let runtime = holdfast_base_threads::runtime().enable_all().build()?;
             Ok(runtime.block_on(async {
                 match MigrateTarget::open(&plan.address).await {
-                    Ok(mut target) => send(&mut target, dumps, plan.replace).await,
+                    Ok(mut target) => send(&mut target, dumps, plan.replace, replicas).await,
                     Err(error) => Sent {
                         arrived: Vec::new(),
                         refused: None,
@@ -444,14 +480,14 @@ impl BackgroundMigrate {
     async fn transfer_keys(&mut self, target: &mut MigrateTarget) -> Result<(), MigrateError> {
         let (mut replace, mut refused) = (self.plan.replace, None);
         for round in 0..MAX_SEND_ROUNDS {
-            let began = Instant::now();
-            let mut sent = send(target, &self.dumps, replace).await;
+            let (began, replicas) = (Instant::now(), self.plan.required_replicas()?);
+            let mut sent = send(target, &self.dumps, replace, replicas).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
             if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.time_limit {
                 // Reconnect and retry. The failed connection came from the cache, and the target has probably closed it
                 // since its last use.
                 *target = MigrateTarget::open(&self.plan.address).await?;
-                sent = send(target, &self.dumps, replace).await;
+                sent = send(target, &self.dumps, replace, replicas).await;
             }
             self.settle(&sent.arrived)?;
             refused = refused.or(sent.refused);
@@ -466,7 +502,7 @@ impl BackgroundMigrate {
         // Give up, because the keys keep changing. They stay on this server, so delete their stale copies on the
         // target.
         self.dumps.iter_mut().for_each(|dump| dump.payload = None);
-        let sent = send(target, &self.dumps, replace).await;
+        let sent = send(target, &self.dumps, replace, 0).await;
         let failed = refused.or(sent.refused).or(sent.ended.err());
         Err(failed.map_or(MigrateError::KeysKeepChanging, Into::into))
     }
@@ -540,6 +576,8 @@ enum MigrateError {
     Target(#[from] TargetError),
     #[error(transparent)]
     Unreadable(#[from] WarmError),
+    #[error("NOREPLICAS The keys stay here, because {0}. Start or forget those replicas, and try again")]
+    Unprotected(#[from] DropRefusal),
     #[error("ERR keys keep changing while they are sent; they stay here")]
     KeysKeepChanging,
     #[error("ERR another MIGRATE is sending one of the keys")]

@@ -5,39 +5,11 @@
 use super::{ClusterChange, ClusterState, Fence, Outcome, Rejected};
 use crate::ids::MigrationId;
 use crate::slots::SlotSet;
-use crate::state::{MAX_BLOB_BYTES, MAX_MIGRATIONS, Migration, MigrationPhase, REMEMBERED_MIGRATIONS};
+use crate::state::{
+    MAX_BLOB_BYTES, MAX_MIGRATIONS, Migration, MigrationPhase, Observed, REMEMBERED_MIGRATIONS,
+};
 
 impl ClusterState {
-    /// Returns the number of the target's replicas that must have a migration's keys before it commits.
-    ///
-    /// That is as many as are in sync on the source, but no more than the target is meant to have: the number in the
-    /// shape or, without a shape, the replicas that it has.
-    pub fn required_replicas(&self, migration: &Migration) -> usize {
-        let [source, target] = [migration.from, migration.to].map(|id| self.node_groups.get(&id));
-        let assigned = target.map_or(0, |group| group.replicas.len());
-        let intended = self.intent.shape.map_or(assigned, |shape| shape.replicas);
-        source.map_or(0, |group| group.in_sync.len()).min(intended)
-    }
-
-    /// Returns how many more of the target's replicas must get in sync before a migration can commit.
-    ///
-    /// A replica that declines promotion counts as in sync, because it stays outside the set even if it keeps up. Only
-    /// the target's primary can check that it has the keys.
-    pub fn missing_replicas(&self, migration: &Migration) -> usize {
-        let copies = self.node_groups.get(&migration.to).map_or(0, |group| {
-            let declines = |id| {
-                self.nodes
-                    .get(id)
-                    .is_some_and(|node| node.profile.declines_promotion)
-            };
-            let replicas = group.replicas.iter();
-            replicas
-                .filter(|id| group.in_sync.contains(*id) || declines(*id))
-                .count()
-        });
-        self.required_replicas(migration).saturating_sub(copies)
-    }
-
     pub(super) fn migration_begin(
         &mut self,
         id: MigrationId,
@@ -89,9 +61,7 @@ impl ClusterState {
 
     pub(super) fn migration_commit(&mut self, id: MigrationId) -> Outcome {
         let migration = self.migrations.get(&id).ok_or(Rejected::UnknownMigration(id))?;
-        if self.missing_replicas(migration) > 0 {
-            return Err(Rejected::TooFewCopies);
-        }
+        self.check_drop(migration.dropped(), Observed::NOTHING)?;
         let (slots, to) = (migration.slots.clone(), migration.to);
         self.end_migration(id, MigrationPhase::Committed);
         let mut changes = vec![ClusterChange::Migration(id)];

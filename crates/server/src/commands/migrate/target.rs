@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use holdfast_base_net::client::{ClientError, ClientLimits, ConnectOptions, RespClient};
 use holdfast_rdb::RdbFormat;
+use holdfast_resp::parse_i64;
 use rustls::ClientConfig;
 
 /// Maximum length of a reply line from the target, in bytes.
@@ -87,6 +88,12 @@ pub enum TargetError {
     /// The target replied with an error.
     #[error("ERR Target instance replied with error: {0}")]
     Refused(String),
+    /// Too few of the target's replicas have confirmed the keys.
+    #[error(
+        "NOREPLICAS The keys stay here, because too few replicas of the target have received them. Repair those \
+         replicas, and try again with REPLACE"
+    )]
+    Unconfirmed,
 }
 
 /// An open connection.
@@ -212,6 +219,23 @@ impl MigrateTarget {
         }
         self.busy = false;
         Ok(())
+    }
+
+    /// Waits until `replicas` of the target's replicas have the keys that were delivered.
+    pub async fn confirm(&mut self, replicas: usize) -> Result<(), TargetError> {
+        let wait_ms = (self.client.limits.timeout / 2).as_millis().max(1).to_string();
+        self.client
+            .queue(&[b"WAIT", replicas.to_string().as_bytes(), wait_ms.as_bytes()]);
+        self.flush().await?;
+        let line = match self.client.status().await {
+            Ok(line) => line,
+            Err(ClientError::Refused(message)) => return Err(TargetError::Refused(message)),
+            Err(_) => return Err(TargetError::Read),
+        };
+        match line.strip_prefix(b":").and_then(parse_i64) {
+            Some(count) if count >= replicas as i64 => Ok(()),
+            Some(_) | None => Err(TargetError::Unconfirmed),
+        }
     }
 
     fn queue(&mut self, dump: &DumpedKey, replace: bool) {

@@ -306,7 +306,7 @@ fn only_in_sync_replica_offsets_are_checked() {
     let end = server.engine.log.end_offset();
     let lacking = || {
         let cluster = server.cluster.get().expect("cluster mode");
-        in_sync::lacking(cluster, &cluster.view(), end, 0)
+        in_sync::lacking(cluster, &cluster.view(), end)
     };
     assert_eq!(lacking(), 1);
     node.fixture.run(&mut outsider, &format!("REPLCONF ACK {end}"));

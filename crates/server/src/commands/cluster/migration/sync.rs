@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_cluster::migration::import;
-use holdfast_cluster::{in_sync, stray_keys};
+use holdfast_cluster::stray_keys;
 use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
@@ -98,17 +98,16 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
     let server = Arc::clone(server);
     call.reply_later(async move {
         let lacking = || {
-            server.cluster.get().map_or(0, |cluster| {
-                let view = cluster.view();
-                let migration = view.state.migrations.get(&id);
-                let required = migration.map_or(0, |migration| view.state.required_replicas(migration));
-                in_sync::lacking(cluster, &view, offset, required)
-            })
+            let cluster = server.cluster.get();
+            cluster.map_or(Ok(0), |cluster| import::lacking_replicas(cluster, id, offset))
         };
         let acknowledgements = server.engine.waits.notifier(WaitReason::Replication);
-        let replicated = acknowledgements.until(|| (lacking() == 0).then_some(()));
+        let replicated = acknowledgements.until(|| matches!(lacking(), Ok(0) | Err(_)).then_some(()));
         let _timed_out = tokio::time::timeout(time_limit, replicated).await;
-        format!(":{}\r\n", lacking()).into_bytes()
+        match lacking() {
+            Ok(count) => format!(":{count}\r\n").into_bytes(),
+            Err(error) => format!("-{error}\r\n").into_bytes(),
+        }
     })
 }
 

@@ -1,0 +1,91 @@
+//! Tests that a node drops data only while other nodes have enough copies of it, and sets it aside otherwise.
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::ask::number;
+use holdfast_tests::cluster::{Cluster, Node, slot_of};
+use holdfast_tests::reply::Reply;
+use holdfast_tests::wait::wait_until;
+
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
+
+fn wait_for_info(node: &Node, text: &str) -> Result<()> {
+    wait_until(text, || Ok(node.text(&["CLUSTER", "INFO"])?.contains(text)))
+}
+
+fn set(nodes: &Cluster, key: &str, value: &str) -> Result<()> {
+    nodes.client().run(&["SET", key, value]).map(drop)
+}
+
+/// Writes 6 MB to the source, and leaves `node` room for half of that.
+fn overfill(nodes: &Cluster, node: usize) -> Result<()> {
+    let value = "v".repeat(100_000);
+    (0..60).try_for_each(|n| set(nodes, &format!("fill:{n}"), &value))?;
+    let mut client = nodes[node].connect()?;
+    let used = number(&mut client, "memory", "used_memory")?;
+    let maxmemory = used - number(&mut client, "memory", "mem_not_counted_for_evict")? + (3 << 20);
+    nodes[node].ok(&format!("CONFIG SET maxmemory {maxmemory}"))
+}
+
+fn ensure_migration_lacks_memory(nodes: &Cluster) -> Result<()> {
+    let name = nodes.migrate(SOURCE, TARGET, 0, 16383)?;
+    assert_eq!(nodes.wait_for_migration(SOURCE, &name)?, "failed");
+    let row = nodes.migration(SOURCE, &name)?.context("it is known")?;
+    ensure!(row["message"].contains("95 % of 'maxmemory'"), "{row:?}");
+    assert_eq!(nodes[SOURCE].call(&["DBSIZE"])?, Reply::Integer(60));
+    Ok(())
+}
+
+#[test]
+fn a_migration_stops_instead_of_evicting() -> Result<()> {
+    let nodes = Cluster::one_owner(2, &[("maxmemory-policy", "allkeys-lru")])?;
+    overfill(&nodes, TARGET)?;
+    ensure_migration_lacks_memory(&nodes)?;
+    assert_eq!(number(&mut nodes[TARGET].connect()?, "stats", "evicted_keys")?, 0);
+    Ok(())
+}
+
+/// Starts two primaries with a replica each. The replica of the target is the last node.
+fn start_two_shards() -> Result<Cluster> {
+    let nodes = Cluster::one_owner(4, &[("cluster-failover-time", "3000")])?;
+    for primary in [SOURCE, TARGET] {
+        nodes.replicate_and_wait(primary + 2, primary)?;
+    }
+    for node in nodes.iter() {
+        wait_for_info(node, "cluster_in_sync_replicas:1")?;
+        wait_for_info(node, "cluster_raft_voters:3")?;
+    }
+    Ok(nodes)
+}
+
+#[test]
+fn a_migration_needs_memory_on_the_replica_of_its_target() -> Result<()> {
+    let nodes = start_two_shards()?;
+    overfill(&nodes, 3)?;
+    ensure_migration_lacks_memory(&nodes)
+}
+
+#[test]
+fn migrate_does_not_move_a_key_from_two_copies_to_one() -> Result<()> {
+    let mut nodes = start_two_shards()?;
+    set(&nodes, "k", "v")?;
+    let (slot, port) = (slot_of(b"k"), nodes.address(TARGET).port().to_string());
+    nodes[TARGET].ok(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", nodes.id(SOURCE)))?;
+    nodes[SOURCE].ok(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", nodes.id(TARGET)))?;
+    let host = nodes.address(TARGET).ip().to_string();
+    let migrate = ["MIGRATE", &host, &port, "k", "0", "2000", "REPLACE"];
+    nodes.terminate(3)?;
+    let reply = nodes[SOURCE].call(&migrate)?;
+    ensure!(
+        matches!(&reply, Reply::Error(text) if text.starts_with(b"NOREPLICAS")),
+        "{reply:?}"
+    );
+    assert_eq!(nodes[SOURCE].text(&["GET", "k"])?, "v");
+
+    nodes.restart_node(3)?;
+    wait_until("the key moves", || {
+        Ok(nodes[SOURCE].call(&migrate)? == Reply::ok())
+    })?;
+    assert_eq!(nodes[3].call(&["DBSIZE"])?, Reply::Integer(1));
+    Ok(())
+}
