@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_base_threads::control;
-use holdfast_cluster_state::state::{ClusterEntry, Route, View};
+use holdfast_cluster_state::state::{ClusterEntry, Dropped, Observed, Route, View};
 use holdfast_cluster_state::{SLOTS, SlotSet};
 
-use super::{migration, react, slots};
+use super::{doubtful_keys, migration, react, slots};
 use crate::Cluster;
 
 /// Interval between retries while the cluster cannot commit changes.
@@ -99,7 +99,8 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     }
     if others > 0 {
         tracing::warn!(
-            "I have keys for {others} slots that are assigned to other nodes. Setting them to importing state."
+            "I have keys for {others} slots that are assigned to other nodes. Setting them to importing state. {}",
+            doubtful_keys::ADVICE
         );
     }
     // The keys come from a standalone server, whose clients may use any slot.
@@ -108,6 +109,8 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
         free = (0..SLOTS).collect();
     }
     if !free.is_empty() {
+        // Another node may take the slots first.
+        cluster.doubtful.slots.lock().extend_from(&free);
         tracing::warn!(
             "I have keys for {} unassigned slots. Taking responsibility for them.",
             free.len()
@@ -140,18 +143,23 @@ async fn discard_migrated_keys(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots in which a finished migration may have left keys behind. A slot qualifies if this node group was
-/// the migration's source or target, and another group now owns the slot.
+/// Returns the slots of other node groups in which a finished migration may have left keys that can be deleted.
 fn migrated_slots(view: &View) -> SlotSet {
-    let mut slots = SlotSet::new();
-    for migration in &view.state.finished_migrations {
-        if migration::is_outgoing(view, migration) || migration::is_incoming(view, migration) {
-            slots.extend_from(&migration.slots);
-        }
-    }
-    slots
-        .iter()
+    let Some(group) = view.my_node_group().map(|group| group.id) else {
+        return SlotSet::new();
+    };
+    let after = None;
+    let may_drop = |slot: &u16| {
+        let dropped = Dropped::Strays {
+            group,
+            slot: *slot,
+            after,
+        };
+        view.state.check_drop(dropped, Observed::NOTHING).is_ok()
+    };
+    (0..SLOTS)
         .filter(|slot| matches!(view.route(*slot), Route::Elsewhere { importing: false, .. }))
+        .filter(may_drop)
         .collect()
 }
 

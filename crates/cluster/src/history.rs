@@ -3,7 +3,6 @@
 //!
 //! Must not know: how the leader chooses a primary.
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -23,6 +22,8 @@ const LOST_WRITES_SUFFIX: &str = ".lost-writes";
 pub(crate) struct DataOrigin {
     /// True if the files had any keys at startup.
     pub has_loaded_keys: AtomicBool,
+    /// True if this replica has the data of another node group, which may lack it.
+    pub is_of_former_group: AtomicBool,
     /// The last known position, once this node has served or replicated its node group's data.
     in_memory: Mutex<Option<DataPosition>>,
     /// True once this replica has reached the offset at which its primary's history began.
@@ -172,6 +173,11 @@ fn position((id, offset): (ReplId, u64)) -> DataPosition {
 /// # Errors
 /// Returns a message for the log if the data must not be replaced yet.
 pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<(), String> {
+    let is_of_former_group = &cluster.origin.is_of_former_group;
+    if is_of_former_group.load(Ordering::Acquire) && !cluster.engine.keyspace.is_empty() {
+        set_aside_before_sync(cluster, "This node has left a shard that may lack its keys")?;
+    }
+    is_of_former_group.store(false, Ordering::Release);
     let (view, (source, position)) = (cluster.view(), data(cluster));
     let Some(lineage) = view.my_node_group().map(|group| &group.lineage) else {
         return Ok(());
@@ -192,24 +198,36 @@ pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<()
     if !(lineage.has_lost_writes(position) || may_have_more) || *saved == Some(position) {
         return Ok(());
     }
-    let path = lost_writes_path(cluster);
-    let shown = path.display();
-    saving::save_copy(&cluster.persistence, &path).map_err(|error| {
-        format!(
-            "this node may have the only copy of acknowledged writes, and cannot save it to {shown}: {error}. Repair \
-             the disk, or send CLUSTER RESET to discard the data"
-        )
-    })?;
+    set_aside_before_sync(
+        cluster,
+        "This node may have acknowledged writes that its primary lacks",
+    )?;
     *saved = Some(position);
-    tracing::warn!(
-        "This node may have acknowledged writes that its primary lacks. Its data was saved to {shown} before the full sync"
-    );
     Ok(())
 }
 
-/// Returns the file for data that may have writes which the cluster has lost.
-pub(crate) fn lost_writes_path(cluster: &Cluster) -> PathBuf {
+fn set_aside_before_sync(cluster: &Cluster, reason: &str) -> Result<(), String> {
+    set_aside(cluster, reason).map_err(|error| {
+        format!(
+            "this node may have the only copy of acknowledged writes, and {error}. Repair the disk, or send CLUSTER \
+             RESET and FLUSHALL to discard the data"
+        )
+    })
+}
+
+/// Saves all data of this node to the file for writes that the cluster may have lost, and logs how to get them back.
+///
+/// # Errors
+/// Returns a clause for the log.
+pub(crate) fn set_aside(cluster: &Cluster, reason: &str) -> Result<(), String> {
     let mut path = saving::path(&cluster.persistence);
     path.as_mut_os_string().push(LOST_WRITES_SUFFIX);
-    path
+    let shown = path.display();
+    saving::save_copy(&cluster.persistence, &path)
+        .map_err(|error| format!("it cannot save the data to {shown}: {error}"))?;
+    tracing::warn!(
+        "{reason}. Its data was saved to {shown}. To get keys back, start a standalone server with a copy of that file \
+         as its dbfilename, and MIGRATE them. The next such event on this node replaces the file"
+    );
+    Ok(())
 }

@@ -12,8 +12,9 @@
 //! stray_keys    removes keys of lost slots                    down_reason   why this node is not serving
 //! bus_access    which peers may use the bus                   view_owner    the thread that applies views
 //! plane         the interface to the control plane            shape         keeps the stated shape
-//! obsolete      the keys of a removed node                    events        the history for CLUSTER EVENTS
+//! obsolete      sets aside the data of a node that leaves     events        the history for CLUSTER EVENTS
 //! slot_owner    gives an empty slot to another node           requests      asks another node to do its part
+//! doubtful_keys keeps keys that no migration has moved
 //! ```
 //!
 //! Command routing is in [`holdfast_engine::routing`].
@@ -24,6 +25,7 @@
 
 pub mod claim;
 pub mod convert;
+pub mod doubtful_keys;
 pub mod events;
 pub mod failover;
 pub mod form;
@@ -96,8 +98,9 @@ pub struct Cluster {
     pub view_changed: Arc<Notifier>,
     /// True if keys may remain in slots that this node no longer owns.
     has_strays: AtomicBool,
-    /// Slots that this node no longer owns, but for which it may still store keys.
+    /// Slots in which a migration may have left keys that can be deleted.
     lost: Mutex<SlotSet>,
+    doubtful: doubtful_keys::DoubtfulKeys,
     /// Progress of the job that deletes the keys in slots that this node no longer owns.
     stray_keys: Mutex<stray_keys::Search>,
     /// Atomic slot migrations.
@@ -195,6 +198,7 @@ impl Cluster {
             view_changed: Arc::default(),
             has_strays: AtomicBool::new(false),
             lost: Mutex::default(),
+            doubtful: doubtful_keys::DoubtfulKeys::default(),
             stray_keys: Mutex::default(),
             migrations: migration::Migrations::default(),
             slot_cursor: slots::SlotCursor::default(),
@@ -221,6 +225,11 @@ impl Cluster {
     /// Returns `true` if this node is about to flush data that it no longer owns.
     pub fn is_flush_pending(&self) -> bool {
         self.to_empty.load(Ordering::Acquire)
+    }
+
+    /// Returns `true` if all keys of this node are about to be set aside or flushed.
+    fn is_discarding(&self) -> bool {
+        self.obsolete.exist.load(Ordering::Acquire) || self.is_flush_pending()
     }
 
     /// Returns `true` if the node left the cluster recently.

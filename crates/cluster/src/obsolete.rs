@@ -1,5 +1,5 @@
-//! The keys of a node that was removed from its cluster while it was down. They are outdated, so the node must never
-//! claim their slots. It saves them to a file and deletes them, which makes it usable as a spare.
+//! The keys of a node that has left its node group, while that group may lack them. They are outdated, so the node must
+//! never claim their slots. It saves them to a file and deletes them, which makes it usable as a spare.
 //!
 //! Must not know: why the node was removed.
 
@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_base_threads::{blocking, control};
-use holdfast_cluster_state::SLOTS;
-use holdfast_cluster_state::state::View;
-use holdfast_persistence::saving;
+use holdfast_cluster_state::state::{Dropped, Observed, View};
+use holdfast_cluster_state::{NodeId, SLOTS};
 
 use crate::{Cluster, history};
 
@@ -22,6 +21,42 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct ObsoleteKeys {
     pub exist: AtomicBool,
     is_saving: AtomicBool,
+}
+
+/// Has this node's keys saved before they are replaced, if it has left a node group that may need its copy.
+pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
+    let group_of = |view: &View| view.my_node_group().map(|group| group.id);
+    let has_left_cluster = before.state.cluster != view.state.cluster;
+    let has_left_group = group_of(before) != group_of(view);
+    if !has_left_cluster && !has_left_group {
+        return;
+    }
+    // A node that was down knows nothing about the other copies. With a shape, a live replica leaves its group first.
+    let was_down = before.is_primary()
+        || cluster.engine.is_loading()
+        || has_left_cluster && before.state.intent.shape.is_some();
+    let is_up = |node: NodeId| {
+        let was_dead = cluster.dead_owners.lock().contains_key(&node);
+        !was_down && !was_dead && cluster.is_up(before, node)
+    };
+    let observed = Observed {
+        has_data: &is_up,
+        needed_bytes: cluster.used_bytes(),
+    };
+    if before
+        .state
+        .check_drop(Dropped::Copy(before.me), observed)
+        .is_ok()
+    {
+        return;
+    }
+    if before.is_primary() {
+        mark(cluster, view);
+    } else if view.is_primary() {
+        cluster.obsolete.exist.store(true, Ordering::Release);
+    } else if has_left_group {
+        cluster.origin.is_of_former_group.store(true, Ordering::Release);
+    }
 }
 
 /// Marks this node's keys as obsolete, and returns `true`, if it was once removed and has no use for keys now.
@@ -58,16 +93,13 @@ pub(crate) fn reconcile(cluster: &Arc<Cluster>) -> bool {
 
 /// Returns `false` if the keys could not be saved. They may include writes that a lossy failover has dropped.
 fn discard(cluster: &Cluster) -> bool {
-    if !cluster.engine.keyspace.is_empty() {
-        let path = history::lost_writes_path(cluster);
-        let shown = path.display();
-        if let Err(error) = saving::save_copy(&cluster.persistence, &path) {
-            tracing::warn!(
-                "This node keeps its outdated keys, because it cannot save them to {shown}: {error}"
-            );
-            return false;
-        }
-        tracing::warn!("This node was removed from its shard. Its outdated keys were saved to {shown}");
+    if !cluster.engine.keyspace.is_empty()
+        && let Err(error) = history::set_aside(cluster, "This node has left a shard that may lack its keys")
+    {
+        tracing::warn!(
+            "This node keeps its outdated keys, because {error}. Repair the disk, or send FLUSHALL to discard them"
+        );
+        return false;
     }
     cluster
         .to_empty

@@ -2,7 +2,7 @@
 //!
 //! - Updates the node's role.
 //! - Redirects blocked clients and sharded Pub/Sub subscribers whose slots have moved.
-//! - Resets the statistics and removes the keys of slots that the node no longer owns.
+//! - Resets the statistics of slots that the node no longer owns, and removes their keys if a migration has moved them.
 //!
 //! Must not know: why the view changed.
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_cluster_state::election::DataPlaneReport;
-use holdfast_cluster_state::state::{Route, View};
+use holdfast_cluster_state::state::{Dropped, Observed, Route, View};
 use holdfast_cluster_state::{SLOTS, SlotSet};
 use holdfast_commands::args::Args;
 use holdfast_engine::blocking;
@@ -27,7 +27,7 @@ use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::slot::key_slot;
 
-use super::{cluster_wide, history, in_sync, migration, obsolete, stray_keys};
+use super::{cluster_wide, doubtful_keys, history, in_sync, migration, obsolete, stray_keys};
 use crate::Cluster;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
@@ -67,15 +67,7 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     );
     if let Some(before) = before {
         note_departed(cluster, before, view);
-        let had_slots = before
-            .my_node_group()
-            .is_some_and(|group| before.state.has_slots(group.id));
-        // Without a shape, this is how a live replica is removed, and its data needs no copy.
-        let was_down =
-            before.is_primary() || before.state.intent.shape.is_some() || cluster.engine.is_loading();
-        if had_slots && was_down && before.state.cluster != view.state.cluster {
-            obsolete::mark(cluster, view);
-        }
+        obsolete::on_view_change(cluster, before, view);
         if view.state.lossy_failovers > before.state.lossy_failovers {
             tracing::warn!(
                 "A failover may have lost acknowledged writes (cluster_lossy_failovers is now {}). See \"Failover\" in \
@@ -95,13 +87,9 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         .slot_stats
         .reset(lost.iter().collect::<Vec<u16>>());
     lost.extend_from(&left);
-    if !lost.is_empty() {
-        cluster.stray_keys.lock().restart();
+    if let Some(before) = before {
+        note_strays(cluster, before, view, &lost);
     }
-    let mut all_lost = cluster.lost.lock();
-    all_lost.extend_from(&lost);
-    cluster.has_strays.store(!all_lost.is_empty(), Ordering::Release);
-    drop(all_lost);
     drop_moved_subscriptions(cluster, view);
     update_role(cluster, before, view);
     // Request the flush only after the role has changed, because cron cancels it on a replica.
@@ -111,6 +99,42 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     redirect_waiters(cluster);
     cluster.engine.waits.wake_all();
     in_sync::watch::refresh(cluster);
+}
+
+/// Schedules the keys of the `lost` slots for removal if a migration has moved them. Other keys are kept.
+fn note_strays(cluster: &Cluster, before: &View, view: &View, lost: &SlotSet) {
+    let group_of = |view: &View| view.my_node_group().map(|group| (view.state.cluster, group.id));
+    let Some((_, group)) = group_of(view).filter(|group| Some(*group) == group_of(before)) else {
+        // A node that leaves its group gives up all its keys at once (see `obsolete`).
+        *cluster.doubtful.slots.lock() = SlotSet::new();
+        return;
+    };
+    if lost.is_empty() {
+        return;
+    }
+    let after = before
+        .state
+        .finished_migrations
+        .back()
+        .map(|migration| migration.id);
+    let mut strays = SlotSet::new();
+    let mut doubtful = cluster.doubtful.slots.lock();
+    for slot in lost.iter().filter(|slot| !has(view, *slot)) {
+        let dropped = Dropped::Strays { group, slot, after };
+        if view.state.check_drop(dropped, Observed::NOTHING).is_err() {
+            doubtful.insert(slot);
+            continue;
+        }
+        strays.insert(slot);
+        // A cancelled import says nothing about the keys that were here before it.
+        if has(before, slot) {
+            doubtful.remove(slot);
+        }
+    }
+    drop(doubtful);
+    if !strays.is_empty() {
+        abandon(cluster, &strays);
+    }
 }
 
 /// Returns `true` if this node was a replica, and has left its node group or its cluster. Its data must then be flushed.
@@ -282,6 +306,7 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     if cluster.has_strays.load(Ordering::Acquire) {
         remove_strays(cluster, w);
     }
+    doubtful_keys::reconcile(cluster);
     crate::feature_level::check_loaded_data(cluster);
 }
 
@@ -393,8 +418,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     if follows {
         return; // only a primary removes keys; a replica starts once it is promoted
     }
-    // This node group may have regained the slot, in which case the keys must be kept.
-    let wanted = |slot| !is_foreign(&cluster.view(), slot);
+    let wanted = |slot| must_keep(cluster, slot);
     let mut search = cluster.stray_keys.lock();
     if let Some(done) = search.turn(&cluster.engine, w, &slots, wanted) {
         let mut lost = cluster.lost.lock();
@@ -422,8 +446,9 @@ fn stray_slots(cluster: &Cluster, view: &View) -> SlotSet {
 
 /// Schedules the keys in these slots for removal in the background.
 pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
-    cluster.lost.lock().extend_from(slots);
     cluster.stray_keys.lock().restart();
+    let mut lost = cluster.lost.lock();
+    lost.extend_from(slots);
     cluster.has_strays.store(true, Ordering::Release);
 }
 
@@ -435,7 +460,7 @@ pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
         return;
     }
     let own = Arc::clone(cluster);
-    let is_wanted = move || !is_foreign(&own.view(), slot);
+    let is_wanted = move || must_keep(&own, slot);
     stray_keys::purge(
         Arc::clone(&cluster.engine),
         Arc::new(SlotSet::from_iter([slot])),
@@ -444,8 +469,14 @@ pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     .await;
 }
 
+/// Returns `true` if the keys of a slot in `cluster.lost` are no strays, because the group has regained the slot since.
+fn must_keep(cluster: &Cluster, slot: u16) -> bool {
+    let is_doubtful = cluster.doubtful.slots.lock().contains(slot);
+    is_doubtful || !is_foreign(&cluster.view(), slot)
+}
+
 /// Returns `true` if the slot is being imported key by key.
-fn is_importing(view: &View, slot: u16) -> bool {
+pub(crate) fn is_importing(view: &View, slot: u16) -> bool {
     matches!(
         view.route(slot),
         Route::Elsewhere { importing: true, .. } | Route::Unassigned { importing: true }

@@ -3,6 +3,9 @@
 //!
 //! Must not know: which node owns a slot.
 
+use std::collections::BTreeSet;
+
+use holdfast_cluster_state::SlotSet;
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
 use parking_lot::Mutex;
@@ -52,6 +55,21 @@ impl SlotCursor {
         }
         keys
     }
+}
+
+/// Returns those of `slots` that have keys in any database, locking one shard at a time.
+pub fn with_keys(keyspace: &Keyspace, slots: &SlotSet) -> SlotSet {
+    let shards: BTreeSet<u16> = slots.iter().map(|slot| keyspace.shard_of(slot)).collect();
+    let mut found = SlotSet::new();
+    for shard in shards {
+        let locked = keyspace.lock_for_step(shard);
+        for db in locked.shard_ref(shard).dbs.iter() {
+            let used = db.table.iter().map(|entry| key_slot(entry.key()));
+            used.filter(|slot| slots.contains(*slot))
+                .for_each(|slot| found.insert(slot));
+        }
+    }
+    found
 }
 
 /// Returns the total number of keys, locking one shard at a time.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
-use holdfast_tests::cluster::{Cluster, Node, slot_of};
+use holdfast_tests::cluster::{Cluster, Node, run_redis_cli, slot_of};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
@@ -87,5 +87,55 @@ fn migrate_does_not_move_a_key_from_two_copies_to_one() -> Result<()> {
         Ok(nodes[SOURCE].call(&migrate)? == Reply::ok())
     })?;
     assert_eq!(nodes[3].call(&["DBSIZE"])?, Reply::Integer(1));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn the_keys_of_a_slot_that_is_reassigned_are_kept_for_a_repair() -> Result<()> {
+    let nodes = Cluster::one_owner(2, &[])?;
+    set(&nodes, "k", "v")?;
+    let slot = slot_of(b"k");
+    nodes[TARGET].ok(&format!("CLUSTER DELSLOTS {slot}"))?;
+    nodes[TARGET].ok(&format!("CLUSTER ADDSLOTS {slot}"))?;
+    wait_until("the former owner imports the slot", || {
+        let is_marked = nodes[SOURCE]
+            .text(&["CLUSTER", "NODES"])?
+            .contains(&format!("[{slot}-<-"));
+        let keys = nodes[SOURCE].call(&["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()])?;
+        ensure!(keys == Reply::Integer(1), "the key was deleted");
+        Ok(is_marked)
+    })?;
+    let (output, _) = run_redis_cli(&["--cluster", "fix", &nodes.address(SOURCE).to_string()])?;
+    assert_eq!(nodes.client().run(&["GET", "k"])?.text(), Some("v"), "{output}");
+    ensure!(nodes[SOURCE].log().contains("Run redis-cli --cluster fix"));
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_leaves_saves_its_data_only_if_its_primary_is_down() -> Result<()> {
+    let mut nodes = Cluster::one_owner(3, &[("cluster-replica-no-failover", "yes")])?;
+    set(&nodes, "k", "v")?;
+    let wait_for_keys = |node: &Node, keys| {
+        wait_until("the node has its keys", || {
+            Ok(node.call(&["DBSIZE"])? == Reply::Integer(keys))
+        })
+    };
+    for replica in [1, 2] {
+        wait_for_info(&nodes[replica], "cluster_raft_voters:3")?;
+        nodes.replicate_and_wait(replica, SOURCE)?;
+        wait_for_keys(&nodes[replica], 1)?;
+    }
+    let has_saved = |nodes: &Cluster, node| nodes.data_dir(node).join("dump.rdb.lost-writes").exists();
+    nodes[1].ok("CLUSTER REPLICATE NO ONE")?;
+    ensure!(!has_saved(&nodes, 1));
+
+    nodes.kill(SOURCE);
+    wait_for_info(&nodes[2], "cluster_slots_fail:16384")?;
+    wait_until("the replica leaves", || {
+        Ok(nodes[2].call(&["CLUSTER", "REPLICATE", "NO", "ONE"])? == Reply::ok())
+    })?;
+    wait_for_keys(&nodes[2], 0)?;
+    ensure!(has_saved(&nodes, 2), "the last copy was deleted");
     Ok(())
 }

@@ -158,8 +158,8 @@ fn run(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Cancels the migration if the target is out of memory or has lost replicas, because a retry would only fill the target
-/// again. Returns an error if the migration should be retried.
+/// Cancels the migration if the target is out of memory, has keys of its own in the slots, or has lost replicas.
+/// Returns an error if the migration should be retried.
 fn cancel_if_retry_is_useless(
     cluster: &Cluster,
     id: MigrationId,
@@ -168,6 +168,9 @@ fn cancel_if_retry_is_useless(
     let reason = if matches!(&error, ExportError::Broken(SendError::Refused(reply)) if reply.starts_with("OOM "))
     {
         format!("{error} Raise maxmemory on the target, or migrate fewer slots.")
+    } else if matches!(&error, ExportError::Broken(SendError::Refused(reply)) if reply.starts_with("BUSYKEY "))
+    {
+        format!("{error} Run redis-cli --cluster fix first.")
     } else if matches!(error, ExportError::Replicas(_)) {
         format!("{error}, and cluster-heal-delay has passed. Start, add or forget replicas of the target")
     } else {

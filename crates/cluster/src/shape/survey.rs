@@ -184,9 +184,7 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
     let engine = &cluster.engine;
     let is_unavailable = engine.is_loading() || engine.shutdown_elapsed().is_some();
     // Read this before the keys are counted. Otherwise keys that were just deleted would look like the node's own.
-    let is_deleting = cluster.obsolete.exist.load(Ordering::Acquire)
-        || cluster.is_flush_pending()
-        || cluster.has_strays.load(Ordering::Acquire);
+    let is_deleting = cluster.is_discarding() || cluster.has_strays.load(Ordering::Acquire);
     let own = Arc::clone(engine);
     let counted = blocking(move || {
         (

@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_cluster as cluster;
 use holdfast_cluster::testing::{ENDLESS_LEASE, InMemoryControlPlane};
 use holdfast_cluster_state::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
-use holdfast_cluster_state::{NodeGroupId, NodeId, SlotSet};
+use holdfast_cluster_state::{MigrationId, NodeGroupId, NodeId, SlotSet};
 use holdfast_config::Param;
 use holdfast_replication::ConfiguredRole;
 
@@ -100,6 +100,18 @@ impl Node {
             slots: SlotSet::from_iter([slot]),
             fences: Vec::new(),
         });
+    }
+
+    /// Moves a slot as an atomic migration does, so that its former owner may delete the keys.
+    fn migrate(&mut self, slot: u16, to: NodeId) {
+        let (view, id) = (self.fixture.cluster().view(), MigrationId::from_bytes([8; 20]));
+        self.commit(Change::MigrationBegin {
+            id,
+            from: view.state.owner(slot).expect("an owner").fence(),
+            to: view.state.node_group_of(to).expect("a member").fence(),
+            slots: SlotSet::from_iter([slot]),
+        });
+        self.agree(Change::MigrationCommit { id });
     }
 
     fn check(&mut self, s: &mut Session, steps: &[(&str, &str)]) {
@@ -504,7 +516,7 @@ fn only_keys_of_a_lost_slot_are_removed() {
         node.fixture
             .run(&mut s, &format!("SET {{a}}{i} x\nSET {{d}}{i} x"));
     }
-    node.give(A, node.other);
+    node.migrate(A, node.other);
     for _ in 0..10 {
         cluster::react::cron(&node.fixture.cluster(), &mut node.fixture.w);
     }

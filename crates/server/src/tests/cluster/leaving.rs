@@ -3,7 +3,6 @@
 use std::thread;
 
 use holdfast_cluster::in_sync;
-use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::execute::Caller;
@@ -232,7 +231,7 @@ fn reimported_slot_has_no_stale_keys() {
     let mut node = Node::new();
     let mut s = node.fixture.session();
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
-    node.give(A, node.other);
+    node.migrate(A, node.other);
     let line = format!("CLUSTER SETSLOT {A} IMPORTING {}", node.other);
     assert_eq!(node.fixture.run(&mut s, &line), "+OK ");
     node.check(
@@ -248,7 +247,7 @@ fn promoted_replica_removes_leftover_keys() {
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
     node.follow();
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
-    node.give(A, name(3));
+    node.migrate(A, name(3));
     node.cron();
     node.check(&mut s, &[("CLUSTER COUNTKEYSINSLOT 15495", ":2 ")]);
     node.agree(Change::Failover {

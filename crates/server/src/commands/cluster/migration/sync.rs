@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_cluster::migration::import;
-use holdfast_cluster::stray_keys;
+use holdfast_cluster::{doubtful_keys, stray_keys};
 use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
@@ -119,6 +119,11 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
         return Err(error("a connection can start only one import"));
     }
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
+    doubtful_keys::check_import(cluster, importing.slots()).map_err(|slot| {
+        ServerError(format!(
+            "BUSYKEY slot {slot} has keys here that no other node may have."
+        ))
+    })?;
     // Switch to an account that may write any key. The source node has already checked the ACL rules for the writes
     // that it sends. As a consequence, permission to run CLUSTER SYNCSLOTS implies write access to all keys.
     if !call.session.log_in(Acl::internal_account(&server.engine.config)) {
