@@ -21,7 +21,7 @@ const STOP_PERCENT: u64 = 3;
 /// Rebalancing also ends after this many small migrations per shard, because changing data may never be even.
 const MAX_CORRECTIONS_PER_SHARD: usize = 2;
 /// A migration fills a node to at most this percentage of its memory limit.
-const MAX_FILL_PERCENT: u64 = 90;
+pub(crate) const MAX_FILL_PERCENT: u64 = 90;
 
 /// A migration, `None` if none is needed, or the reason why none is possible.
 type Choice = Result<Option<Step>, String>;

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use holdfast_cluster_state::placement::neighbors;
 use holdfast_cluster_state::state::{DepartureCause, Dropped, Node};
 
-use crate::situation::{Shard, Situation};
+use crate::situation::{Shard, Situation, is_smaller, is_smallest, limit_bytes};
 use crate::{Health, Step, StepAction, address, predecessors};
 
 /// The number of other copies in a node's zone, and on its host.
@@ -83,18 +83,21 @@ impl<'s> Situation<'s> {
                 (
                     shard.slots.is_empty(),
                     alive,
+                    !self.suits(node, shard),
                     neighbors(&staying, node),
                     Reverse(neighbors(&spares, node)),
                 )
             };
+            // A small copy is better than none, but it does not replace a live one.
+            let is_missing = alive < self.wanted(shard);
             choices.extend(
                 spares
                     .iter()
-                    .filter(|node| self.fits(node, shard))
+                    .filter(|node| self.suits(node, shard) || is_missing && self.fits(node, shard))
                     .map(|node| (rank(node), shard, *node)),
             );
         }
-        let ((is_new, alive, crowding, _), shard, node) =
+        let ((is_new, alive, _, crowding, _), shard, node) =
             choices.into_iter().min_by_key(|(rank, ..)| *rank)?;
         if crowding == (0, 0) {
             return Some(replicate(node, shard));
@@ -130,12 +133,12 @@ impl<'s> Situation<'s> {
                 return None;
             }
             let mut useful = staying.iter().rev().filter(|node| {
-                is_movable(node, &staying) && neighbors(kept, node) < limit && self.fits(node, needy)
+                is_movable(node, &staying) && neighbors(kept, node) < limit && self.suits(node, needy)
             });
             useful.find_map(|node| {
                 let rest = without(&staying, node);
                 let spare = spares.iter().find(|spare| {
-                    self.fits(spare, shard) && neighbors(&rest, spare) <= neighbors(&rest, node)
+                    self.suits(spare, shard) && neighbors(&rest, spare) <= neighbors(&rest, node)
                 })?;
                 Some((self.relocate(node, spare), self.is_healthy(shard)))
             })
@@ -173,7 +176,7 @@ impl<'s> Situation<'s> {
         let direct = crowded.clone().find_map(|(shard, node, rest)| {
             let spare = spares
                 .iter()
-                .filter(|spare| self.fits(spare, shard))
+                .filter(|spare| self.suits(spare, shard))
                 .min_by_key(|spare| neighbors(&rest, spare))?;
             (neighbors(&rest, spare) < neighbors(&rest, node)).then(|| self.relocate(node, spare))
         });
@@ -183,7 +186,35 @@ impl<'s> Situation<'s> {
         })
     }
 
-    /// Turns a replica beyond the shape into a spare. The least reliable one goes, so a flapping node loses its place.
+    /// Uses a larger spare to replace a node that has less memory than another member of its shard.
+    pub(crate) fn replace_small_node(&self) -> Option<Step> {
+        self.intent.shape?;
+        let spares = self.spares();
+        self.active.iter().find_map(|shard| {
+            let node = *shard.members.iter().min_by_key(|node| limit_bytes(node))?;
+            let rest = without(&shard.members, node);
+            if !rest.iter().any(|other| is_smaller(node, other))
+                || !self.is_healthy(shard)
+                || !is_movable(node, &shard.members)
+            {
+                return None;
+            }
+            let larger = spares
+                .iter()
+                .filter(|spare| is_smaller(node, spare) && self.fits(spare, shard));
+            let spare = larger.min_by_key(|spare| (neighbors(&rest, spare), Reverse(limit_bytes(spare))))?;
+            (neighbors(&rest, spare) <= neighbors(&rest, node) || !self.fits(node, shard)).then(|| {
+                let description = format!(
+                    "Replace {} with {}, which has more memory",
+                    address(node),
+                    address(spare)
+                );
+                self.depart(node, DepartureCause::Move, Some(*spare), description)
+            })
+        })
+    }
+
+    /// Turns a replica beyond the shape into a spare. A flapping node loses its place first, and then a small one.
     pub(crate) fn trim(&self) -> Option<Step> {
         self.intent.shape?;
         self.active.iter().find_map(|shard| {
@@ -191,6 +222,7 @@ impl<'s> Situation<'s> {
             let rank = |node: &&&Node| {
                 (
                     self.health(node).min(Health::New),
+                    !is_smallest(node, &staying),
                     Reverse(neighbors(&staying, node)),
                     self.health(node).min(Health::Up),
                     self.is_copy(node),

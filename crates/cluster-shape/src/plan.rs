@@ -88,6 +88,7 @@ impl Situation<'_> {
             Self::release,
             Self::forget,
             Self::abandon_new_shard,
+            Self::replace_small_node,
             Self::spread_copies,
             Self::add_shard,
         ];
@@ -147,6 +148,11 @@ impl Situation<'_> {
         let remedy = if let Some(node) = self.empty_nodes().find(|node| !self.fits(node, shard)) {
             format!(
                 "{} has too little memory for a copy. Raise its maxmemory",
+                address(node)
+            )
+        } else if let Some(node) = self.empty_nodes().find(|node| !self.suits(node, shard)) {
+            format!(
+                "{} has less memory than the nodes of that shard. Raise its maxmemory, or name it in CLUSTER REPLACE",
                 address(node)
             )
         } else if let Some(node) = self.loners().find(|node| self.facts.of(node.id).has_keys) {

@@ -2,13 +2,16 @@
 //!
 //! Must not know: how to remove a risk.
 
+use holdfast_base_algorithms::numeric::bytes_human;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterState, Node};
 
-use crate::situation::Situation;
+use crate::balance::MAX_FILL_PERCENT;
+use crate::situation::{Shard, Situation, limit_bytes};
 use crate::{Facts, Health, address};
 
-/// Describes each way in which the loss of one node, host or zone would stop the cluster or a shard.
+/// Describes each way in which the loss of one node, host or zone would stop the cluster or a shard, or cause
+/// evictions.
 pub fn risks(state: &ClusterState, facts: &Facts) -> Vec<String> {
     let now = Situation::new(state, facts);
     let voters: Vec<&Node> = state
@@ -48,8 +51,37 @@ pub fn risks(state: &ClusterState, facts: &Facts) -> Vec<String> {
                 )
             }),
         });
+        risks.extend(outgrown_members(&now, shard));
     }
     risks
+}
+
+/// Describes the members that the data fills or nearly fills, although another member has more memory.
+fn outgrown_members(now: &Situation<'_>, shard: &Shard<'_>) -> Vec<String> {
+    let used_bytes = shard
+        .members
+        .iter()
+        .map(|node| now.facts.of(node.id).used_bytes)
+        .max()
+        .unwrap_or(0);
+    let is_outgrown = |node: &&&Node| {
+        used_bytes > limit_bytes(node) / 100 * MAX_FILL_PERCENT
+            && shard
+                .members
+                .iter()
+                .any(|other| limit_bytes(other) > limit_bytes(node))
+    };
+    let describe = |node: &&Node| {
+        format!(
+            "Node {} has too little memory for {}: {} for {} of data. As the primary, it evicts keys or refuses \
+             writes. Raise its maxmemory, or replace it",
+            address(node),
+            shard.name(),
+            bytes_human(limit_bytes(node)),
+            bytes_human(used_bytes)
+        )
+    };
+    shard.members.iter().filter(is_outgrown).map(describe).collect()
 }
 
 /// Names the smallest failure domain that has `count` of `nodes`.

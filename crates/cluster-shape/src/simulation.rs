@@ -195,6 +195,28 @@ fn the_simulation_finds_memory_that_is_checked_only_when_planning() {
 }
 
 #[test]
+fn a_small_spare_only_stands_in_for_a_missing_copy() {
+    let mut world = World::new(1, 3, 2);
+    let size = world.sizes()[2];
+    let small = world.join(0);
+    world.set_limits(8 * size);
+    world.set_limit(small, 2 * size);
+    world.settle();
+    assert!(world.request(drain([1])).unwrap_err().contains("less memory"));
+
+    world.down.insert(node(1));
+    world.settle();
+    assert!(world.is_in_shard(small) && !world.risks().contains("memory"));
+    world.slot_bytes.iter_mut().for_each(|bytes| *bytes *= 3);
+    assert!(world.risks().contains("too little memory"));
+
+    let large = world.join(0);
+    world.set_limit(large, 8 * size);
+    world.settle();
+    assert!(world.is_in_shard(large) && !world.is_in_shard(small) && !world.risks().contains("memory"));
+}
+
+#[test]
 fn without_a_shape_only_requests_are_carried_out() {
     let mut world = World::new(1, 3, 2);
     world.request(ShapeRequest::Off).unwrap();

@@ -9,6 +9,9 @@ use holdfast_cluster_state::{NodeId, SlotSet};
 
 use crate::{Facts, Health, Step, StepAction, address};
 
+/// A node with this percentage of the memory of another counts as equally large, because equal machines differ a little.
+const SAME_SIZE_PERCENT: u64 = 90;
+
 /// A node group, with its nodes and slots.
 pub(crate) struct Shard<'s> {
     pub group: &'s NodeGroup,
@@ -200,6 +203,11 @@ impl<'s> Situation<'s> {
         shard.slots.is_empty() || limit_bytes(node) >= self.needed_bytes(shard)
     }
 
+    /// Returns `true` if `node` fits, and would not lower the size to which the shard can grow.
+    pub(crate) fn suits(&self, node: &Node, shard: &Shard<'_>) -> bool {
+        self.fits(node, shard) && !is_smallest(node, &shard.members)
+    }
+
     /// Returns the number of primaries on the host of `node`.
     pub(crate) fn primaries_beside(&self, node: &Node) -> usize {
         self.active
@@ -246,4 +254,15 @@ impl<'s> Situation<'s> {
 /// Returns the memory that the node may use.
 pub(crate) fn limit_bytes(node: &Node) -> u64 {
     node.profile.memory_limit_bytes
+}
+
+/// Returns `true` if `node` has clearly less memory than `other`.
+pub(crate) fn is_smaller(node: &Node, other: &Node) -> bool {
+    limit_bytes(node) < limit_bytes(other) / 100 * SAME_SIZE_PERCENT
+}
+
+/// Returns `true` if `node` has clearly less memory than all other `members`.
+pub(crate) fn is_smallest(node: &Node, members: &[&Node]) -> bool {
+    let mut others = members.iter().filter(|other| other.id != node.id);
+    others.all(|other| is_smaller(node, other))
 }

@@ -274,3 +274,19 @@ fn the_status_names_a_primary_that_runs_but_does_not_serve() -> Result<()> {
     }
     expect(&cluster, "CLUSTER STATUS", "already refuses requests").map(drop)
 }
+
+#[test]
+fn a_small_replica_is_a_risk_until_a_larger_spare_takes_its_place() -> Result<()> {
+    let mut cluster = start(1, &[("cluster-shards", "1")])?;
+    let status = wait_for_shape(&cluster, 1, 2)?;
+    let small = status["shards"][0]["replicas"][0].clone();
+    cluster[node_of(&cluster, &small)?].ok("CONFIG SET maxmemory 2mb")?;
+    cluster.client().run(&["SET", "k", &"v".repeat(3 << 20)])?;
+    expect(&cluster, "CLUSTER STATUS", "has too little memory for the shard")?;
+    launch(&mut cluster, [2])?;
+    wait_for_status(&cluster, "the spare replaces the replica", |status| {
+        status["shards"][0]["replicas"] == serde_json::json!([cluster.id(2)])
+            && !status["risks"].to_string().contains("memory")
+    })
+    .map(drop)
+}

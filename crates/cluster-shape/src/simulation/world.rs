@@ -162,6 +162,15 @@ impl World {
         sizes
     }
 
+    pub(super) fn risks(&mut self) -> String {
+        let facts = self.facts();
+        crate::risks(&self.state, &facts).join("\n")
+    }
+
+    pub(super) fn is_in_shard(&self, id: NodeId) -> bool {
+        self.state.has_slots(self.state.nodes[&id].node_group)
+    }
+
     pub(super) fn assert_shape(&mut self, shards: usize) {
         let (sizes, facts) = (self.sizes(), self.facts());
         let plan = Plan::new(&self.state, &facts);
