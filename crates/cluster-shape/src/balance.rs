@@ -3,10 +3,11 @@
 //! Must not know: how a shard gets its replicas.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use holdfast_base_algorithms::numeric::bytes_human;
-use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::{ClusterState, Dropped, Node};
+use holdfast_cluster_state::{NodeGroupId, SlotSet};
 
 use crate::situation::{Shard, Situation, limit_bytes};
 use crate::{Facts, Health, Step, StepAction, address};
@@ -16,6 +17,8 @@ const EMPTY_SLOT_BYTES: u64 = 16;
 /// Rebalancing starts automatically if two shards differ by this percentage, and by [`MIN_UNEVEN_BYTES`].
 const START_PERCENT: u64 = 10;
 const MIN_UNEVEN_BYTES: u64 = 4 << 20;
+/// A shard must also stay too large for this multiple of `cluster-heal-delay`, because queues fill and empty in minutes.
+const LASTING_DELAYS: u64 = 10;
 /// Rebalancing ends when the shards differ by at most this percentage.
 const STOP_PERCENT: u64 = 3;
 /// Rebalancing also ends after this many small migrations per shard, because changing data may never be even.
@@ -26,9 +29,25 @@ pub(crate) const MAX_FILL_PERCENT: u64 = 90;
 /// A migration, `None` if none is needed, or the reason why none is possible.
 type Choice = Result<Option<Step>, String>;
 
-/// Returns `true` if the shards differ enough for an automatic rebalancing, and a migration would help.
-pub fn is_uneven(state: &ClusterState, facts: &Facts) -> bool {
-    Situation::new(state, facts).is_uneven()
+/// For each shard that is too large, the time since which it has been, in ms.
+#[derive(Debug, Default)]
+pub struct BalanceHistory(BTreeMap<NodeGroupId, u64>);
+
+impl BalanceHistory {
+    /// Records which shards are too large at `now_ms`. Returns `true` if one has been for long enough to start a
+    /// rebalancing automatically. `delay_ms` is `cluster-heal-delay`.
+    pub fn observe(&mut self, state: &ClusterState, facts: &Facts, now_ms: u64, delay_ms: u64) -> bool {
+        if !facts.is_measured {
+            return false;
+        }
+        let large = Situation::new(state, facts).large_shards().into_iter();
+        self.0 = large
+            .map(|id| (id, self.0.get(&id).copied().unwrap_or(now_ms)))
+            .collect();
+        self.0
+            .values()
+            .any(|since_ms| now_ms >= since_ms + LASTING_DELAYS * delay_ms)
+    }
 }
 
 impl<'s> Situation<'s> {
@@ -38,7 +57,8 @@ impl<'s> Situation<'s> {
             return Ok(None);
         }
         if self.retiring.is_empty() && !self.intent.is_rebalancing {
-            let starts = self.intent.shape.is_some() && self.facts.has_been_uneven && self.is_uneven();
+            let starts =
+                self.intent.shape.is_some() && self.facts.has_been_uneven && !self.large_shards().is_empty();
             let description =
                 format!("Start rebalancing, because the shards differ by more than {START_PERCENT} %");
             return Ok(
@@ -65,18 +85,16 @@ impl<'s> Situation<'s> {
         Ok(Some(self.even_out(max_bytes)?.unwrap_or_else(finish)))
     }
 
-    fn is_uneven(&self) -> bool {
-        let weights: Vec<u64> = self
-            .active
-            .iter()
-            .map(|shard| self.weight(&shard.slots))
-            .collect();
-        let (min, max) = (
-            *weights.iter().min().unwrap_or(&0),
-            *weights.iter().max().unwrap_or(&0),
-        );
-        max - min > MIN_UNEVEN_BYTES.max(min / 100 * START_PERCENT)
-            && matches!(self.even_out(u64::MAX), Ok(Some(_)))
+    /// Returns the shards that are large enough for an automatic rebalancing, if a migration would help.
+    fn large_shards(&self) -> Vec<NodeGroupId> {
+        let weigh = |shard: &Shard<'_>| (self.weight(&shard.slots), shard.group.id);
+        let mut shards: Vec<_> = self.active.iter().map(weigh).collect();
+        let min = shards.iter().map(|(weight, _)| *weight).min().unwrap_or(0);
+        shards.retain(|(weight, _)| weight - min > MIN_UNEVEN_BYTES.max(min / 100 * START_PERCENT));
+        if shards.is_empty() || !matches!(self.even_out(u64::MAX), Ok(Some(_))) {
+            return Vec::new();
+        }
+        shards.into_iter().map(|(_, id)| id).collect()
     }
 
     /// Moves slots of a shard that is being removed to the smallest shard that can take them.

@@ -56,7 +56,7 @@ pub struct Facts {
     pub slot_bytes: Vec<u64>,
     /// False while a primary is still measuring its slots.
     pub is_measured: bool,
-    /// True if [`crate::is_uneven`] has held for `cluster-heal-delay`.
+    /// The result of [`crate::BalanceHistory::observe`].
     pub has_been_uneven: bool,
     /// The number of steps in the present rebalancing for which [`crate::Step::is_correction`] holds.
     pub corrections: usize,

@@ -23,7 +23,7 @@ mod shards;
 mod simulation;
 mod situation;
 
-pub use balance::is_uneven;
+pub use balance::BalanceHistory;
 pub use facts::{Facts, Health, HealthHistory, NodeFacts, address, predecessors};
 pub use plan::{Plan, Step, StepAction, next_step};
 pub use request::{ShapeChange, ShapeRequest};

@@ -261,3 +261,14 @@ fn rebalancing_ends_although_the_data_keeps_changing() {
     }
     assert!((1..=6).contains(&world.count("move-slots")) && !world.state.intent.is_rebalancing);
 }
+
+#[test]
+fn queues_that_come_and_go_move_no_slots() {
+    let mut world = World::new(1, 3, 2);
+    for slot in [7, 8000, 16_000, 7, 8000] {
+        world.slot_bytes[slot] += 1 << 30;
+        world.run(DELAY_SECONDS);
+        world.slot_bytes[slot] -= 1 << 30;
+    }
+    assert_eq!(world.count("move-slots"), 0);
+}

@@ -325,8 +325,9 @@ table! {
         "Highest feature level that this node lets its cluster use; 0 means the newest that this version supports.")
         .fixed();
     ClusterHealDelay, cluster_heal_delay: Duration => Directive::new("cluster-heal-delay", millis(1000, INT_MAX), "60000",
-        "Milliseconds that a cluster with a shape waits before it replaces a dead node, or evens out memory or \
-         primaries. A slot migration waits equally long for the replicas of its target.").cluster_wide();
+        "Milliseconds that a cluster with a shape waits before it replaces a dead node or evens out primaries. It \
+         waits ten times as long before it evens out memory. A slot migration waits this long for the replicas of its \
+         target.").cluster_wide();
     ClusterHostId, cluster_host_id: String => Directive::new("cluster-host-id", TEXT, "",
         "Name of the machine that runs this node; empty uses the node's IP address. Set it if nodes on one machine \
          have different addresses, as containers do.").check(single_line).identity();

@@ -290,3 +290,16 @@ fn a_small_replica_is_a_risk_until_a_larger_spare_takes_its_place() -> Result<()
     })
     .map(drop)
 }
+
+#[test]
+#[ignore = "slow"]
+fn only_a_lasting_imbalance_moves_slots() -> Result<()> {
+    let cluster = start(2, &[("cluster-shards", "2"), ("cluster-heal-delay", "1000")])?;
+    let began = std::time::Instant::now();
+    cluster.client().run(&["SET", "queue", &"v".repeat(6 << 20)])?;
+    wait_until("rebalancing starts", || {
+        Ok(steps(&cluster).contains("Start rebalancing"))
+    })?;
+    assert!(began.elapsed().as_secs() >= 10, "{:?}", began.elapsed());
+    Ok(())
+}

@@ -10,9 +10,13 @@ use holdfast_cluster_state::{ClusterId, NodeId, SLOTS, placement};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::{Facts, HealthHistory, NodeFacts, Plan, ShapeRequest, Step, StepAction, is_uneven, next_step};
+use crate::{
+    BalanceHistory, Facts, HealthHistory, NodeFacts, Plan, ShapeRequest, Step, StepAction, next_step,
+};
 
 pub(super) const DELAY_SECONDS: u64 = 10;
+/// The delay for balancing, which waits ten times as long. It is short, so that `settle` outlasts that wait.
+const BALANCE_DELAY_MS: u64 = 1500;
 
 /// A fault that is put into the simulated server, to show that the simulation finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +39,7 @@ pub(super) struct World {
     /// The nodes that never return.
     erased: BTreeSet<NodeId>,
     history: HealthHistory,
+    balance: BalanceHistory,
     seconds: u64,
     joined: u8,
 }
@@ -56,6 +61,7 @@ impl World {
             copies: copies.into(),
             erased: BTreeSet::new(),
             history: HealthHistory::default(),
+            balance: BalanceHistory::default(),
             seconds: 0,
             joined: 0,
         };
@@ -259,7 +265,9 @@ impl World {
             .rev()
             .take_while(|step| step.kind == "move-slots");
         facts.corrections = moves.filter(|step| step.is_correction()).count();
-        facts.has_been_uneven = self.seconds.is_multiple_of(DELAY_SECONDS) && is_uneven(&self.state, &facts);
+        facts.has_been_uneven =
+            self.balance
+                .observe(&self.state, &facts, self.seconds * 1000, BALANCE_DELAY_MS);
         facts
     }
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_base_threads::control;
-use holdfast_cluster_shape::{Health, Plan, ShapeChange, Step, StepAction, is_uneven, next_step};
+use holdfast_cluster_shape::{BalanceHistory, Health, Plan, ShapeChange, Step, StepAction, next_step};
 use holdfast_cluster_state::state::{ClusterState, Intent, MigrationPhase, Rejected};
-use holdfast_cluster_state::{Feature, MigrationId, NodeId, SLOTS};
+use holdfast_cluster_state::{Feature, MigrationId, NodeId, SLOTS, monotonic_ms};
 use holdfast_config::Config;
 
 use super::survey::{self, Survey};
@@ -29,7 +29,7 @@ const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 pub(super) struct Driver {
     /// The revision and the health for which there was nothing to do, and the time of that survey.
     idle: Option<(u64, BTreeMap<NodeId, Health>, Instant)>,
-    uneven_since: Option<Instant>,
+    balance: BalanceHistory,
     /// For each kind of step that has failed: the failures in a row, the time of the next attempt, and the reason.
     backoff: BTreeMap<&'static str, (u32, Instant, String)>,
     /// The migration that this driver has started and not seen finish, with its step.
@@ -133,16 +133,18 @@ impl Driver {
             self.corrections = 0;
         }
         facts.corrections = self.corrections;
-        facts.has_been_uneven = self.uneven_since.is_some_and(|since| since.elapsed() >= delay);
-        let state = Arc::clone(&view.state);
+        let (state, mut balance) = (Arc::clone(&view.state), std::mem::take(&mut self.balance));
         let decided = super::compute(move || {
-            let next = next_step(&state, &facts).ok_or_else(|| Plan::new(&state, &facts));
-            (next, facts.is_measured && is_uneven(&state, &facts))
+            facts.has_been_uneven = balance.observe(&state, &facts, monotonic_ms(), delay.as_millis() as u64);
+            (
+                next_step(&state, &facts).ok_or_else(|| Plan::new(&state, &facts)),
+                balance,
+            )
         });
-        let Ok((next, is_uneven)) = decided.await else {
+        let Ok((next, balance)) = decided.await else {
             return false;
         };
-        self.uneven_since = is_uneven.then(|| self.uneven_since.unwrap_or_else(Instant::now));
+        self.balance = balance;
         let plan = match next {
             Ok(step) => return self.perform(cluster, step, view.state.revision).await,
             Err(plan) => plan,
