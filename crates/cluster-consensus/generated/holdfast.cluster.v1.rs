@@ -996,6 +996,8 @@ pub mod state {
         /// 0 none, 1 agreed, 2 lossy
         #[prost(uint32, tag = "15")]
         pub handover: u32,
+        #[prost(bool, tag = "85")]
+        pub was_protected: bool,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct OpenSlot {

@@ -12,7 +12,7 @@ use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
 
-use crate::Cluster;
+use crate::{Cluster, in_sync};
 
 /// Suffix after `dbfilename` for the snapshot that holds lost writes.
 const LOST_WRITES_SUFFIX: &str = ".lost-writes";
@@ -123,7 +123,7 @@ pub(crate) fn leaves_promotion_to_others(cluster: &Cluster, group: &NodeGroup) -
 pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
     let config = &cluster.engine.config;
     FailoverProfile {
-        needs_replica: config.min_in_sync_replicas() > 0,
+        needs_replica: in_sync::required_replicas(config, &cluster.view()) > 0,
         declines_promotion: config.cluster_replica_no_failover()
             || config.replica_priority() == 0
             || cluster.engine.shutdown_elapsed().is_some(),

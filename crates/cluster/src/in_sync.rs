@@ -18,10 +18,30 @@ use std::sync::Arc;
 
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::View;
+use holdfast_config::{Config, ReplicationAcks};
 use holdfast_replication::primary::{AttachedReplica, ReplicaStage};
 
 use crate::Cluster;
 use crate::requests::{self, NodeRequest};
+
+/// With `min-in-sync-replicas auto`, a shape with this many replicas needs one of them in sync.
+const REPLICAS_THAT_REQUIRE_ONE: usize = 2;
+
+/// Returns the value of `min-in-sync-replicas` that applies to this node's group.
+///
+/// `auto` requires nothing of a shard that has no slots or still waits for its first replica, so that creating and
+/// removing shards refuses no writes.
+pub(crate) fn required_replicas(config: &Config, view: &View) -> usize {
+    config.min_in_sync_replicas().unwrap_or_else(|| {
+        let stated = view.state.intent.shape.map_or(0, |shape| shape.replicas);
+        let is_required = stated >= REPLICAS_THAT_REQUIRE_ONE
+            && config.replication_acks() == ReplicationAcks::InSync
+            && view
+                .my_node_group()
+                .is_some_and(|group| group.was_protected && view.state.has_slots(group.id));
+        usize::from(is_required)
+    })
+}
 
 /// Waits until `primary` knows that this node is its replica. If the primary is empty, its next write then waits for
 /// this node. Gives up after the failover time.

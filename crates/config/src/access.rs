@@ -19,6 +19,14 @@ impl Config {
         crate::rules::parse_wait_time(&self.text(Param::ClusterPrimaryWaitTime), auto_ms).unwrap_or(auto_ms)
     }
 
+    /// Returns `min-in-sync-replicas`, or `None` for `auto`, whose meaning depends on the cluster state.
+    pub fn min_in_sync_replicas(&self) -> Option<usize> {
+        std::str::from_utf8(&self.text(Param::MinInSyncReplicas))
+            .ok()?
+            .parse()
+            .ok()
+    }
+
     /// Returns the cluster bus port: `cluster-port` if it is set, otherwise the client port plus 10000. A TLS-only
     /// server uses `tls-port` as its client port. Returns `None` if the result is not a valid port.
     pub fn cluster_bus_port(&self) -> Option<u16> {

@@ -584,8 +584,10 @@ table! {
          recency and frequency, and usually miss least.").cluster_wide();
     MaxmemorySamples, maxmemory_samples: usize => Directive::new("maxmemory-samples", count(1, INT_MAX), "5",
         "Number of keys compared per evicted key. Values above 320 act like 320. The random policies ignore it.");
-    MinInSyncReplicas, min_in_sync_replicas: usize => Directive::new("min-in-sync-replicas", count(0, INT_MAX), "0",
-        "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check.");
+    MinInSyncReplicas => Directive::new("min-in-sync-replicas", TEXT, "auto",
+        "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check. `auto` means 1 if the \
+         stated shape has two replicas or more, and makes writes wait for `cluster-node-timeout` before they fail.")
+        .check(replica_count);
     MinIoThreadsAvoidCopyReply => Directive::new("min-io-threads-avoid-copy-reply", int(0, INT_MAX), "7",
         "Minimum I/O threads for zero-copy replies.").hidden().ignored(FIXED_REPLY_COPY);
     MinReplicasMaxLag, min_replicas_max_lag_s: i64 => Directive::new("min-replicas-max-lag", int(0, INT_MAX), "10",

@@ -156,6 +156,15 @@ pub fn wait_time(value: &[u8]) -> Result<(), &'static str> {
         .ok_or("argument must be 'auto', 'forever' or a number of milliseconds")
 }
 
+/// Accepts `auto` or a number of replicas.
+pub fn replica_count(value: &[u8]) -> Result<(), &'static str> {
+    let is_valid =
+        value.eq_ignore_ascii_case(b"auto") || String::from_utf8_lossy(value).parse::<u16>().is_ok();
+    is_valid
+        .then_some(())
+        .ok_or("argument must be 'auto' or a number of replicas")
+}
+
 /// Accepts `off`, `auto` or a number of shards.
 pub fn shard_count(value: &[u8]) -> Result<(), &'static str> {
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();

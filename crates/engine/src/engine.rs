@@ -17,7 +17,7 @@ mod refusals;
 mod settings;
 
 pub use pause::{PauseMode, WritePause};
-pub use refusals::{DATA_LOST, READONLY, RESTORE_MARKER, STALE};
+pub use refusals::{DATA_LOST, READONLY, RESTORE_MARKER, STALE, WaitingWrites};
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::mpsc::Receiver;

@@ -52,6 +52,6 @@ pub mod worker;
 
 pub use engine::{
     DATA_LOST, DebugSwitches, Engine, PauseMode, READONLY, RESTORE_MARKER, STALE, UNREAD_LOG_BYTES, VERSION,
-    WritePause,
+    WaitingWrites, WritePause,
 };
 pub use holdfast_config::REDIS_VERSION;

@@ -139,3 +139,39 @@ fn a_replica_that_leaves_saves_its_data_only_if_its_primary_is_down() -> Result<
     ensure!(has_saved(&nodes, 2), "the last copy was deleted");
     Ok(())
 }
+
+#[test]
+fn a_shape_with_two_replicas_acknowledges_no_write_with_one_copy() -> Result<()> {
+    let directives = [
+        ("cluster-failover-time", "3000"),
+        ("cluster-node-timeout", "4000"),
+    ];
+    let nodes = Cluster::one_owner(3, &directives)?;
+    for replica in [1, 2] {
+        nodes.replicate_and_wait(replica, SOURCE)?;
+    }
+    wait_for_info(&nodes[SOURCE], "cluster_in_sync_replicas:2")?;
+    wait_until("the shape is stated", || {
+        Ok(!nodes[SOURCE]
+            .call(&["CLUSTER", "SHAPE", "REPLICAS", "2"])?
+            .is_error())
+    })?;
+    // The replicas keep their votes, but cannot log in to the primary.
+    for replica in [1, 2] {
+        nodes[replica].ok("CONFIG SET masteruser unknown masterauth wrong")?;
+        nodes[replica].call(&["CLIENT", "KILL", "TYPE", "master"])?;
+    }
+    wait_until("writes are refused", || {
+        // The first write gets no reply, because its outcome is unknown.
+        let reply = nodes[SOURCE].call(&["SET", "k", "v"]).ok();
+        ensure!(
+            reply != Some(Reply::ok()),
+            "a write with one copy was acknowledged"
+        );
+        Ok(matches!(reply, Some(Reply::Error(text)) if text.starts_with(b"NOREPLICAS")))
+    })?;
+    nodes[SOURCE].ok("CONFIG SET min-in-sync-replicas 0")?;
+    wait_until("the operator's choice applies", || {
+        Ok(nodes[SOURCE].call(&["SET", "k", "v"])? == Reply::ok())
+    })
+}

@@ -142,6 +142,8 @@ impl Run<'_> {
             causes.extend((loss >= Loss::Recent).then_some(Cause::LostWritesIn(slot)));
             causes.extend((loss == Loss::All).then_some(Cause::LostDataIn(slot)));
         }
+        let requires_replica = shared.has("min-in-sync-replicas")
+            || shared.has("stated-shape two-replicas !replication-acks=none");
         for (cause, is_present) in [
             (Cause::Stall, has_stalled),
             (Cause::Disturbance, is_disturbed),
@@ -152,11 +154,11 @@ impl Run<'_> {
             (Cause::EvictionOfAnyKey, is_full && is_any_key_evicted),
             (
                 Cause::TooFewReplicas,
-                is_disturbed && shared.has("min-in-sync-replicas/min-replicas-to-write"),
+                is_disturbed && (requires_replica || shared.has("min-replicas-to-write")),
             ),
             (
                 Cause::UnsafeReads,
-                has_outage && shared.has("min-in-sync-replicas/cluster-allow-reads-when-down"),
+                has_outage && (requires_replica || shared.has("cluster-allow-reads-when-down")),
             ),
             (Cause::LostWrites, loss >= Loss::Recent),
             (Cause::LostData, loss == Loss::All),

@@ -59,6 +59,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
                 in_sync: node_group.in_sync.iter().map(ToString::to_string).collect(),
                 epoch: node_group.epoch,
                 slots: encode_slots(&slots.remove(&node_group.id).unwrap_or_default()),
+                was_protected: node_group.was_protected,
                 life: node_group.incarnation,
                 history: node_group.lineage.current,
                 branches: node_group.lineage.branches.iter().map(encode_branch).collect(),
@@ -144,6 +145,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
             replicas: node_ids(&m.replicas)?.into_iter().collect(),
             in_sync: node_ids(&m.in_sync)?.into_iter().collect(),
             epoch: m.epoch,
+            was_protected: m.was_protected,
             incarnation: m.life,
             lineage: decode_lineage(m)?,
         };

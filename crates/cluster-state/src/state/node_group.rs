@@ -20,6 +20,8 @@ pub struct NodeGroup {
     pub replicas: BTreeSet<NodeId>,
     /// The replicas that have every acknowledged write and so may be promoted.
     pub in_sync: BTreeSet<NodeId>,
+    /// True once a replica has been in sync. A forced failover resets it, because the operator accepts a single copy.
+    pub was_protected: bool,
     /// The config epoch, which is unique among node groups. The group gets a new epoch whenever its primary changes.
     /// Leases and proposals that carry the old epoch are then invalid.
     pub epoch: u64,

@@ -15,6 +15,7 @@ use std::time::Duration;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, NodeGroup, View};
 use holdfast_config::ReplicationAcks;
+use holdfast_engine::WaitingWrites;
 use holdfast_engine::acks::{Acked, InSync};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
@@ -25,7 +26,7 @@ use parking_lot::Mutex;
 use super::messages::{HeldMessages, OutgoingMessage};
 use super::newcomers::Newcomers;
 use super::rule::{Due, InSyncLimits, Replica, Rule};
-use super::{connected, declines_promotion};
+use super::{connected, declines_promotion, required_replicas};
 use crate::stall::AofProgress;
 use crate::{Cluster, history};
 
@@ -62,8 +63,10 @@ struct Inner {
     is_long_outage: bool,
     /// True if `replication-acks` is `in-sync`.
     holds_replies: bool,
-    /// The value of `min-in-sync-replicas`.
+    /// The value of `min-in-sync-replicas` that applies.
     least: usize,
+    /// True if that directive is `auto`. All clients then wait for a missing replica, until the outage is long.
+    is_auto: bool,
     /// True if client replies are currently delayed until replicas acknowledge.
     is_on: bool,
     messages: HeldMessages,
@@ -194,7 +197,7 @@ pub fn end(cluster: &Cluster) {
         .engine
         .acks
         .set_in_sync(&cluster.engine, InSync::default());
-    cluster.engine.set_too_few_in_sync(false, false);
+    cluster.engine.set_too_few_in_sync(false, WaitingWrites::None);
 }
 
 /// Handles an acknowledgement from a replica.
@@ -326,7 +329,8 @@ impl Inner {
             .engine
             .gate
             .set_strict_reads(self.holds_replies && !node_group.replicas.is_empty());
-        self.least = config.min_in_sync_replicas();
+        self.least = required_replicas(config, view);
+        self.is_auto = config.min_in_sync_replicas().is_none();
         self.newcomers.update(cluster, view, node_group);
         let candidates = self
             .rule
@@ -425,7 +429,7 @@ impl Inner {
         self.is_long_outage = self.outage_since_ms.is_some_and(|since_ms| {
             Duration::from_millis(now_ms - since_ms) >= cluster.engine.config.cluster_node_timeout()
         });
-        if self.on_time().count() < self.least || self.is_long_outage {
+        if (!self.is_auto && self.on_time().count() < self.least) || self.is_long_outage {
             cluster.engine.gate.disconnect_waiting(self.is_long_outage);
         }
     }
@@ -458,9 +462,12 @@ impl Inner {
             synced: least_of(|awaited| awaited.synced).unwrap_or(0),
         };
         let has_too_few = self.lacks_members();
-        cluster
-            .engine
-            .set_too_few_in_sync(has_too_few, self.is_long_outage);
+        let waiting = match (self.is_long_outage, self.is_auto) {
+            (true, _) => WaitingWrites::None,
+            (false, true) => WaitingWrites::All,
+            (false, false) => WaitingWrites::StandalonePort,
+        };
+        cluster.engine.set_too_few_in_sync(has_too_few, waiting);
         let gate = &cluster.engine.gate;
         let holds_writes = has_too_few || self.newcomers.are_awaited();
         if !self.holds_replies || (self.awaited.is_empty() && !holds_writes) {
@@ -484,7 +491,7 @@ impl Inner {
             }
             // With too few in-sync replicas, read commands are still answered once the remaining replicas have received
             // every write. They do not wait for an overdue member, which may never return.
-            let may_read = has_too_few && {
+            let may_read = has_too_few && waiting != WaitingWrites::All && {
                 let end = cluster.engine.log.last_change_offset();
                 self.on_time().all(|awaited| awaited.received >= end)
             };

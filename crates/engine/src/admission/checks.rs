@@ -286,7 +286,7 @@ fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
     };
     // A new primary lacks its replica until the old one has followed it. On the standalone port, that is part of the pause.
     let writes = |e: &CommandEntry| e.is(Flags::WRITE) || (observe::runs_script(e) && e.may_replicate());
-    if session.is_standalone && engine.awaits_in_sync_replicas() && runs_any(&writes) {
+    if engine.awaits_in_sync_replicas(session.is_standalone) && runs_any(&writes) {
         return Err(Denial::Wait(WaitReason::Replication.until_woken()));
     }
     if session.client.follows_redirects()
@@ -317,7 +317,7 @@ pub(super) fn participant(w: &mut Worker, entry: &CommandEntry, ignores_maxmemor
             EvictionOutcome::Proceed | EvictionOutcome::Unfinished => {}
         }
     }
-    if entry.is(Flags::WRITE) && engine.awaits_in_sync_replicas() {
+    if entry.is(Flags::WRITE) && engine.awaits_in_sync_replicas(true) {
         return Err(Denial::Wait(WaitReason::Replication.until_woken()));
     }
     // A primary that is stepping down does not refuse, because the next one runs the command.

@@ -47,6 +47,19 @@ mod refuse {
     pub const RESTORING: u16 = 256;
     /// [`TOO_FEW_IN_SYNC`] is recent, so the writes of the standalone port wait instead.
     pub const AWAITS_IN_SYNC: u16 = 512;
+    /// [`AWAITS_IN_SYNC`] applies to the writes of all ports.
+    pub const ALL_AWAIT_IN_SYNC: u16 = 1 << 14;
+}
+
+/// The writes that wait instead of failing while too few replicas are in sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitingWrites {
+    /// All writes fail.
+    None,
+    /// Only the writes of the standalone port wait.
+    StandalonePort,
+    /// All writes wait.
+    All,
 }
 
 /// The name of the function library that marks a restore as incomplete.
@@ -132,22 +145,24 @@ impl Engine {
         self.set_refusal(refuse::TOO_FEW_REPLICAS, on);
     }
 
-    /// Sets whether writes are refused because there are too few in-sync replicas. The writes of the standalone port wait
-    /// instead, unless that outage `is_long`.
-    pub fn set_too_few_in_sync(&self, on: bool, is_long: bool) {
+    /// Sets whether writes are refused because there are too few in-sync replicas, and which of them wait instead.
+    pub fn set_too_few_in_sync(&self, on: bool, waiting: WaitingWrites) {
         // In this order, a write that should wait is never refused between two steps.
-        if on {
-            self.set_refusal(refuse::AWAITS_IN_SYNC, !is_long);
-        }
-        self.set_refusal(refuse::TOO_FEW_IN_SYNC, on);
         if !on {
-            self.set_refusal(refuse::AWAITS_IN_SYNC, false);
+            self.set_refusal(refuse::TOO_FEW_IN_SYNC, false);
         }
+        self.set_refusal(refuse::ALL_AWAIT_IN_SYNC, on && waiting == WaitingWrites::All);
+        self.set_refusal(refuse::AWAITS_IN_SYNC, on && waiting != WaitingWrites::None);
+        self.set_refusal(refuse::TOO_FEW_IN_SYNC, on);
     }
 
-    /// Returns `true` if the writes of the standalone port wait for more in-sync replicas.
-    pub(crate) fn awaits_in_sync_replicas(&self) -> bool {
-        self.refusals.bits.load(Ordering::Relaxed) & refuse::AWAITS_IN_SYNC != 0
+    /// Returns `true` if the writes of the standalone port, or else of the other ports, wait for more in-sync replicas.
+    pub(crate) fn awaits_in_sync_replicas(&self, is_standalone: bool) -> bool {
+        let bit = match is_standalone {
+            true => refuse::AWAITS_IN_SYNC,
+            false => refuse::ALL_AWAIT_IN_SYNC,
+        };
+        self.refusals.bits.load(Ordering::Relaxed) & bit != 0
     }
 
     /// Returns the error reply for writes if there are too few replicas.

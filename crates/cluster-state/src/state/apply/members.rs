@@ -143,6 +143,7 @@ impl ClusterState {
                 primary,
                 replicas: BTreeSet::new(),
                 in_sync: BTreeSet::new(),
+                was_protected: false,
                 epoch,
                 incarnation: 0,
                 lineage: Lineage::default(),

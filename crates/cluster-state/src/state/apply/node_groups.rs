@@ -71,6 +71,7 @@ impl ClusterState {
             return Ok(Vec::new());
         }
         if let Some(node_group) = self.node_groups.get_mut(&fence.node_group) {
+            node_group.was_protected |= !after.is_empty();
             node_group.in_sync = after;
         }
         Ok(vec![ClusterChange::InSync(fence.node_group)])
@@ -141,6 +142,7 @@ impl ClusterState {
         node_group.replicas.insert(from);
         node_group.replicas.remove(&to);
         node_group.in_sync.remove(&to);
+        node_group.was_protected &= kind != FailoverKind::Forced;
         if !needs_in_sync {
             // The other replicas are not in sync with the new primary, because they may have writes that the new
             // primary lacks.
