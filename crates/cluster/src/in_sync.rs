@@ -43,6 +43,14 @@ pub(crate) fn required_replicas(config: &Config, view: &View) -> usize {
     })
 }
 
+/// Returns the number of in-sync replicas that could take over now. A dead one stays in the set until it misses a write.
+pub fn live_members(cluster: &Cluster, view: &View) -> usize {
+    let members = view.my_node_group().into_iter().flat_map(|group| &group.in_sync);
+    members
+        .filter(|node| cluster.is_up(view, **node) && !cluster.in_sync.is_missing(**node))
+        .count()
+}
+
 /// Waits until `primary` knows that this node is its replica. If the primary is empty, its next write then waits for
 /// this node. Gives up after the failover time.
 pub async fn notify_primary(cluster: &Cluster, primary: NodeId) {

@@ -175,3 +175,15 @@ fn a_shape_with_two_replicas_acknowledges_no_write_with_one_copy() -> Result<()>
         Ok(nodes[SOURCE].call(&["SET", "k", "v"])? == Reply::ok())
     })
 }
+
+#[test]
+fn an_idle_primary_does_not_count_a_dead_replica() -> Result<()> {
+    let mut nodes = Cluster::one_shard(1)?;
+    wait_for_info(&nodes[SOURCE], "cluster_in_sync_replicas:1")?;
+    nodes.kill(1);
+    wait_until("the replica is known to be dead", || {
+        Ok(nodes[SOURCE].text(&["CLUSTER", "NODES"])?.contains("slave,fail "))
+    })?;
+    assert_eq!(nodes.cluster_info(SOURCE, "cluster_in_sync_replicas")?, "0");
+    Ok(())
+}

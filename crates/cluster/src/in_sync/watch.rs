@@ -88,9 +88,11 @@ impl Watch {
         self.0.lock().messages.is_congested()
     }
 
-    /// Returns the number of members that are late, but stay in the set because of `min-in-sync-replicas`.
-    pub fn overdue(&self) -> usize {
-        self.0.lock().rule.overdue().len()
+    /// Returns `true` if this primary has lost its link to a member, or keeps it only for `min-in-sync-replicas`.
+    pub(super) fn is_missing(&self, node: NodeId) -> bool {
+        let inner = self.0.lock();
+        let is_disconnected = |awaited: &Awaited| awaited.node == node && awaited.replica.is_none();
+        inner.rule.overdue().contains(&node) || inner.awaited.iter().any(is_disconnected)
     }
 
     /// Returns the number of replicas that are always slow.

@@ -178,15 +178,15 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
 }
 
 fn durability(cluster: &Cluster, view: &View, out: &mut InfoLines) {
-    let members = view.my_node_group().map_or(0, |group| group.in_sync.len());
-    let on_time = members.saturating_sub(cluster.in_sync.overdue());
+    let live_members = in_sync::live_members(cluster, view);
     let is_catching_up = in_sync::is_catching_up(cluster, view) || shape::is_awaited(cluster, view);
     let stall = stall::reason(cluster);
     let in_sync = view.state.node_groups.values().flat_map(|group| &group.in_sync);
     let in_sync: Vec<String> = in_sync.map(ToString::to_string).collect();
     out.extend([
         text("cluster_in_sync_ids", in_sync.join(",")).help("IDs of the in-sync replicas of all shards."),
-        gauge("cluster_in_sync_replicas", Number, on_time).help("In-sync replicas in this node's group."),
+        gauge("cluster_in_sync_replicas", Number, live_members)
+            .help("Live in-sync replicas in this node's group."),
         gauge("cluster_slow_replicas", Number, cluster.in_sync.slow())
             .help("Replicas of this node that are always slow."),
         gauge("cluster_catching_up", Flag, is_catching_up)
