@@ -2,8 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 
 use holdfast_config::Config;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -177,7 +176,7 @@ fn bind_socket(address: SocketAddr, backlog: i32) -> io::Result<std::net::TcpLis
     Ok(socket.into())
 }
 
-/// Binds the Unix socket, if one is configured. Replaces a leftover socket file.
+/// Binds the Unix socket, if one is configured. Replaces a leftover socket, but no other file.
 ///
 /// # Errors
 /// Returns the operating system's error, with the path added.
@@ -188,7 +187,12 @@ pub fn bind_unix(config: &Config) -> io::Result<Option<std::os::unix::net::UnixL
     }
     let named =
         |e: io::Error| io::Error::new(e.kind(), format!("Failed opening Unix socket: bind: {path}: {e}"));
-    if Path::new(&path).exists() {
+    if let Ok(file) = std::fs::metadata(&path) {
+        if !file.file_type().is_socket() {
+            return Err(named(io::Error::other(
+                "the file is no socket. Set unixsocket to another path",
+            )));
+        }
         std::fs::remove_file(&path).map_err(named)?;
     }
     let listener = std::os::unix::net::UnixListener::bind(&path).map_err(named)?;

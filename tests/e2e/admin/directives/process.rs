@@ -139,3 +139,14 @@ fn the_unix_socket_gets_its_group() -> Result<()> {
     assert!(start(&options("no-such-group")).is_err());
     Ok(())
 }
+
+#[test]
+fn the_unix_socket_replaces_no_other_file() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("data");
+    fs::write(&file, "kept")?;
+    let options = Options::new().directive("unixsocket", &file.display().to_string());
+    assert!(start(&options).is_err());
+    assert_eq!(fs::read_to_string(&file)?, "kept");
+    Ok(())
+}
