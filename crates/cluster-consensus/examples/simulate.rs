@@ -47,6 +47,10 @@ fn main() -> ExitCode {
 /// Runs the scripted scenarios and then the random one.
 fn scenarios(seed: u64) -> Result<simulation::story::SimulationStats, String> {
     simulation::links::run(seed)?;
+    simulation::availability::lose_the_majority(seed, false)?;
+    simulation::availability::split_a_group(seed, false)?;
+    simulation::availability::take_slots_from_a_silent_group(seed, false)?;
+    simulation::availability::cut_off_during_an_addition(seed)?;
     simulation::zones::lose_each_zone(seed, None)?;
     simulation::zones::recover_from_two_lost_zones(seed, None)?;
     simulation::story::run(seed)

@@ -113,7 +113,7 @@ pub struct Envelope {
     pub reached_at: ::prost::alloc::string::String,
     #[prost(
         oneof = "envelope::Payload",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27, 45"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27, 45, 48, 49"
     )]
     pub payload: ::core::option::Option<envelope::Payload>,
 }
@@ -155,6 +155,10 @@ pub mod envelope {
         VoterAt(super::Peer),
         #[prost(message, tag = "45")]
         Refusal(super::Refusal),
+        #[prost(message, tag = "48")]
+        Heartbeat(super::Heartbeat),
+        #[prost(message, tag = "49")]
+        RoleGrant(super::RoleGrant),
     }
 }
 /// The process that sent a message. Copies of a node's directory have the same node ID, but run as different processes.
@@ -322,8 +326,9 @@ pub struct Proposal {
     #[prost(message, optional, tag = "3")]
     pub entry: ::core::option::Option<Entry>,
 }
-/// The status that every node sends to the leader several times in each `cluster-failover-time` period.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// The status that every node sends to the leader: once in each `cluster-failover-time`, and more often while something
+/// changes or is wrong.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Status {
     /// the sender's clock in ms
     #[prost(uint64, tag = "1")]
@@ -363,9 +368,6 @@ pub struct Status {
     /// the sender cannot reach the leader and asks the receiver to forward this
     #[prost(bool, tag = "12")]
     pub pass_on: bool,
-    /// the failover time that the sender's round trips and stalls call for
-    #[prost(uint64, tag = "40")]
-    pub needed_failover_ms: u64,
     /// term and index of the last entry in the sender's log
     #[prost(uint64, tag = "41")]
     pub last_term: u64,
@@ -374,8 +376,61 @@ pub struct Status {
     /// a write to its Raft log has been pending for the failover time
     #[prost(bool, tag = "43")]
     pub is_disk_stuck: bool,
+    /// the members of its node group that it has stopped waiting for
+    #[prost(fixed64, repeated, tag = "44")]
+    pub missed: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "45")]
+    pub revoked: ::prost::alloc::vec::Vec<Revoked>,
+    /// it was recently replaced as a primary although it was alive
+    #[prost(bool, tag = "46")]
+    pub backs_off: bool,
 }
-/// The leader's answer to a Status.
+/// A replica's role leases for `primary` have expired, and it renews them only once that node has applied `index`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Revoked {
+    #[prost(fixed64, tag = "1")]
+    pub primary: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+/// A primary asks each of its replicas for a role lease, ten times in each `cluster-failover-time`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Heartbeat {
+    /// the primary's clock in ms
+    #[prost(uint64, tag = "1")]
+    pub sent: u64,
+    #[prost(uint64, tag = "2")]
+    pub node_group_epoch: u64,
+    #[prost(uint64, tag = "3")]
+    pub applied: u64,
+    /// the failover time that suits this node group's round trips and stalls
+    #[prost(uint64, tag = "4")]
+    pub failover_ms: u64,
+    /// it has its leases, and can answer clients
+    #[prost(bool, tag = "5")]
+    pub is_serving: bool,
+    /// the receiver's answers are late
+    #[prost(bool, tag = "6")]
+    pub lacks_answer: bool,
+    #[prost(fixed64, tag = "7")]
+    pub process: u64,
+}
+/// A replica's answer to a Heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoleGrant {
+    /// copied from the Heartbeat
+    #[prost(uint64, tag = "1")]
+    pub sent: u64,
+    #[prost(uint64, tag = "2")]
+    pub node_group_epoch: u64,
+    /// copied from the Heartbeat
+    #[prost(fixed64, tag = "3")]
+    pub process: u64,
+    /// the role lease lasts this long after `sent`; 0 if the replica grants none
+    #[prost(uint64, tag = "4")]
+    pub lease_ms: u64,
+}
+/// The leader's answer to a Status. Without `sent`, it only brings news.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Grant {
     #[prost(uint64, tag = "1")]
@@ -385,7 +440,7 @@ pub struct Grant {
     pub sent: u64,
     #[prost(uint64, tag = "3")]
     pub boot: u64,
-    /// the primary may serve for lease_ms after `sent`
+    /// the primary has a slot lease from `sent` on, and a role lease for lease_ms
     #[prost(bool, tag = "4")]
     pub serve: bool,
     #[prost(uint64, tag = "5")]
@@ -419,6 +474,9 @@ pub struct Grant {
     /// the members of a few node groups, which change from one Grant to the next
     #[prost(message, repeated, tag = "43")]
     pub offsets: ::prost::alloc::vec::Vec<NodeOffset>,
+    /// the slots that a node may still serve although it has lost them, as of `applied`
+    #[prost(uint32, repeated, tag = "44")]
+    pub held: ::prost::alloc::vec::Vec<u32>,
 }
 /// The replication offset that a node has last reported to the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -575,6 +633,8 @@ pub struct Profile {
     pub wait_ms: u64,
     #[prost(uint64, tag = "85")]
     pub memory_limit_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub slot_lease_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Entry {
@@ -944,6 +1004,9 @@ pub struct State {
     pub intent: ::core::option::Option<Intent>,
     #[prost(string, repeated, tag = "44")]
     pub replaced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// as far as the snapshot's author knew; not part of the replicated state
+    #[prost(message, repeated, tag = "45")]
+    pub losses: ::prost::alloc::vec::Vec<state::Loss>,
 }
 /// Nested message and enum types in `State`.
 pub mod state {
@@ -1035,6 +1098,19 @@ pub mod state {
         #[prost(fixed64, tag = "3")]
         pub bits: u64,
     }
+    /// An entry that took slots from a node which may still serve them.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Loss {
+        #[prost(uint64, tag = "1")]
+        pub index: u64,
+        /// 0 if unknown
+        #[prost(fixed64, tag = "2")]
+        pub old_owner: u64,
+        #[prost(uint32, repeated, tag = "3")]
+        pub slots: ::prost::alloc::vec::Vec<u32>,
+        #[prost(fixed64, repeated, tag = "4")]
+        pub grantors: ::prost::alloc::vec::Vec<u64>,
+    }
 }
 /// The stated shape of the cluster, and the changes under way.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1122,6 +1198,12 @@ pub struct NodeMeta {
     /// a cluster has removed a node with this ID at some time
     #[prost(bool, tag = "42")]
     pub was_removed: bool,
+    /// nodes that lost slots up to this index no longer serve them
+    #[prost(uint64, tag = "43")]
+    pub safe_index: u64,
+    /// the longest role lease from this node that may still be valid
+    #[prost(uint64, tag = "44")]
+    pub role_lease_ms: u64,
 }
 /// Generated client implementations.
 pub mod bus_client {

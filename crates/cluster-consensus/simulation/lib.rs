@@ -6,11 +6,12 @@
 //! world.rs    nodes, clocks, disks, network, time     checks.rs   invariants checked after every step
 //! story.rs    randomized scenario for one run         scale.rs    large clusters: failover time, traffic
 //! scenes.rs   scripted scenarios                      links.rs    single-link failures
-//! zones.rs    lost zones and a lost majority
+//! zones.rs    lost zones and a lost majority          availability.rs  serving without a leader
 //! definitions.rs  concurrent updates of one definition
 //! copies.rs   restored nodes, and copies of running ones     slow.rs     slow networks and stalls
 //! ```
 
+pub mod availability;
 pub mod checks;
 pub mod copies;
 mod definitions;

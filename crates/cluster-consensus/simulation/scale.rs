@@ -15,23 +15,32 @@ pub struct Figures {
     pub failover_ms: u64,
     /// Failover time when the leader and a primary die simultaneously, in milliseconds.
     pub both_ms: u64,
+    /// Failover time of all slots when one of three zones is lost, in milliseconds.
+    pub zone_ms: u64,
+    /// Messages per second that the leader sends or receives, with no faults.
+    pub leader_messages_per_second: u64,
     /// Messages per second across all nodes, with no faults.
     pub messages_per_second: u64,
     pub bytes_per_second: u64,
 }
 
-/// Simulates a cluster of `nodes` nodes, half of them replicas.
+/// Simulates a cluster of `nodes` nodes, half of them replicas, in three zones.
 ///
 /// # Errors
 /// Returns an error if the cluster fails to form or to recover.
 pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     let mut world = World::new(seed);
     world.checks.off = true;
+    let primaries = nodes / 2;
+    // Each replica is in the zone after that of its primary.
+    world.zones = (0..nodes)
+        .map(|node| (node % primaries + node / primaries) % 3)
+        .collect();
+    world.slot_lease_ms = 16_000;
     for _ in 0..nodes {
         world.add();
     }
     world.run(SECOND);
-    let primaries = nodes / 2;
     let share = 16384 / primaries;
     for node in 0..primaries {
         let last = if node + 1 == primaries {
@@ -69,7 +78,7 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
         })
     };
     world.until(300 * SECOND, "all replicas in sync", in_sync)?;
-    world.run(2 * SECOND);
+    world.run(4 * SECOND);
 
     world.count_bytes = true;
     world.traffic = Default::default();
@@ -91,15 +100,15 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     world.run(2 * SECOND);
     let leader = world.leader().ok_or("somebody leads")?;
     // Pick a primary that will be killed together with the Raft leader. The leader must not be this primary's replica,
-    // because the replica has to survive and take over. The primary must not be a Raft voter either. Up to two of the
-    // five voters are killed anyway, and the majority needs the other three.
+    // because the replica has to survive and take over. If possible, the primary is not a Raft voter.
     let votes = |world: &World, node: usize| {
         let engine = world.engine(node);
         engine.is_some_and(|engine| engine.state().voters().any(|voter| voter.id == engine.node_id()))
     };
     let victim = (0..primaries)
         .rev()
-        .find(|n| world.alive(*n) && *n != leader && *n + primaries != leader && !votes(&world, *n))
+        .filter(|n| world.alive(*n) && *n != leader && *n + primaries != leader)
+        .min_by_key(|n| votes(&world, *n))
         .ok_or("a primary")?;
     let slot = (victim * share) as u16;
     world.kill(leader);
@@ -109,7 +118,29 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
         "the slots served after losing both",
         served(slot, victim),
     )?;
+    for node in 0..nodes {
+        if !world.alive(node) {
+            world.start(node);
+        }
+    }
+    world.run(2 * SECOND);
+    world.until(30 * SECOND, "all replicas in sync again", in_sync)?;
+    world.run(5 * SECOND);
+    let zone = world.zones[world.leader().ok_or("somebody leads")?];
+    world.zone(zone).into_iter().for_each(|node| world.kill(node));
+    let all_served = |world: &World| {
+        let is_served = |shard: usize| {
+            let members = [shard, shard + primaries];
+            members
+                .into_iter()
+                .any(|node| world.serves(node, (shard * share) as u16))
+        };
+        (0..primaries).all(is_served)
+    };
+    let zone_us = world.until(30 * SECOND, "all slots served without a zone", all_served)?;
     Ok(Figures {
+        zone_ms: zone_us / 1000,
+        leader_messages_per_second: traffic.at_leader / 2,
         nodes,
         failover_ms: failover_us / 1000,
         both_ms: both_us / 1000,

@@ -75,7 +75,11 @@ fn has_five_voters(world: &World) -> bool {
 
 /// Builds a healthy five-node cluster with two primaries and three replicas.
 pub fn two_node_groups(seed: u64) -> Result<World, String> {
-    let mut world = World::new(seed);
+    two_node_groups_in(World::new(seed))
+}
+
+/// Builds the cluster of [`two_node_groups`] in an empty world. Node 0 has the replicas 2 and 3, and node 1 has node 4.
+pub fn two_node_groups_in(mut world: World) -> Result<World, String> {
     (0..5).for_each(|_| {
         world.add();
     });

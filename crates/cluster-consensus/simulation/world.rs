@@ -126,6 +126,8 @@ impl Ord for Queued {
 pub struct Traffic {
     pub messages: u64,
     pub bytes: u64,
+    /// Messages that a leader has sent or received. Only counted together with `bytes`.
+    pub at_leader: u64,
 }
 
 /// A bug that the world plants by hiding information from the engines. A test checks that the simulation finds it.
@@ -157,6 +159,9 @@ pub struct World {
     pub count_bytes: bool,
     /// The failover time setting for newly added machines, in milliseconds.
     pub failover_ms: u64,
+    /// The length of a slot lease, in milliseconds. Takes effect at the next start. It is short by default, so that
+    /// scenarios see leases expire.
+    pub slot_lease_ms: u64,
     /// The feature level of newly added machines.
     pub feature_level: u32,
     /// The limits of all nodes. Takes effect at the next start.
@@ -200,6 +205,7 @@ impl World {
             traffic: Traffic::default(),
             count_bytes: false,
             failover_ms: 1000,
+            slot_lease_ms: 2500,
             feature_level: NEWEST_FEATURE_LEVEL,
             limits: ConsensusLimits {
                 memory_bytes: u64::MAX,
@@ -391,6 +397,7 @@ impl World {
         // No copy may be lost in these scenarios, so elections wait without a limit.
         let profile = FailoverProfile {
             wait_ms: u64::MAX,
+            slot_lease_ms: self.slot_lease_ms,
             ..FailoverProfile::default()
         };
         self.input(node, ConsensusInput::Profile(profile));
@@ -568,8 +575,8 @@ impl World {
 
     fn perform(&mut self, node: usize, output: ConsensusOutput) {
         let incarnation = self.machines[node].incarnation;
-        if let Some(until) = output.lease_until_ms {
-            self.machines[node].lease_until = until;
+        if let Some(leases) = output.leases {
+            self.machines[node].lease_until = leases.both_until_ms;
         }
         for persist in output.persist {
             let (number, sync) = (persist.number, persist.sync);
@@ -602,6 +609,14 @@ impl World {
             }
             if self.count_bytes {
                 self.traffic.bytes += prost::Message::encoded_len(&message.envelope) as u64;
+                let ends = [Some(node), self.machine_at(&message.to.host)];
+                let leads = |engine: &ConsensusEngine| engine.leader() == Some(engine.node_id());
+                let has_leader = ends
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|n| self.engine(n))
+                    .any(leads);
+                self.traffic.at_leader += u64::from(has_leader);
             }
             let Some(to) = self.machine_at(&message.to.host) else {
                 continue;
@@ -663,6 +678,7 @@ impl World {
                 | ConsensusEvent::Confirmed
                 | ConsensusEvent::Restored
                 | ConsensusEvent::Abstaining
+                | ConsensusEvent::AwaitingSlotLease
                 | ConsensusEvent::Readable(_)
                 | ConsensusEvent::JoinUnanswered { .. } => {}
                 ConsensusEvent::ManualFailover { .. } | ConsensusEvent::Offer { .. } => {

@@ -38,7 +38,11 @@ pub fn lose_each_zone(seed: u64, bug: Option<PlacementBug>) -> Result<(), String
 pub fn recover_from_two_lost_zones(seed: u64, bug: Option<PlacementBug>) -> Result<(), String> {
     let mut world = three_zones(seed, bug)?;
     let (lost, survivors) = ([world.zone(0), world.zone(1)].concat(), world.zone(2));
-    // The first survivor misses a committed entry.
+    // The first survivor misses a committed entry, but stays in sync.
+    world
+        .machines
+        .iter_mut()
+        .for_each(|machine| machine.asked_in_sync = u64::MAX / 2);
     cut(&mut world, &survivors[..1], &Vec::from_iter(0..NODES));
     write(&mut world, survivors[2], "before");
     world.until(3 * SECOND, "the entry is committed", |world| {
@@ -46,6 +50,10 @@ pub fn recover_from_two_lost_zones(seed: u64, bug: Option<PlacementBug>) -> Resu
     })?;
     lost.iter().for_each(|node| world.kill(*node));
     world.network.cut.clear();
+    world
+        .machines
+        .iter_mut()
+        .for_each(|machine| machine.asked_in_sync = 0);
     survivors[..2].iter().for_each(|node| world.take_over(*node));
     world.until(5 * SECOND, "all slots served by one zone", |world| {
         world.leader().is_some() && is_recovered(world, &survivors) && all_served(world)

@@ -64,7 +64,7 @@ fn slot(number: u32) -> Result<u16, Malformed> {
         .ok_or(Malformed("slot"))
 }
 
-fn encode_slots(slots: &SlotSet) -> Vec<u32> {
+pub(crate) fn encode_slots(slots: &SlotSet) -> Vec<u32> {
     slots
         .ranges()
         .into_iter()
@@ -72,7 +72,7 @@ fn encode_slots(slots: &SlotSet) -> Vec<u32> {
         .collect()
 }
 
-fn decode_slots(flat: &[u32]) -> Result<SlotSet, Malformed> {
+pub(crate) fn decode_slots(flat: &[u32]) -> Result<SlotSet, Malformed> {
     if !flat.len().is_multiple_of(2) || flat.len() > usize::from(SLOTS) {
         return Err(Malformed("slot ranges"));
     }
@@ -216,6 +216,7 @@ fn encode_profile(profile: FailoverProfile) -> proto::Profile {
         declines_promotion: profile.declines_promotion,
         wait_ms: profile.wait_ms,
         memory_limit_bytes: profile.memory_limit_bytes,
+        slot_lease_ms: profile.slot_lease_ms,
     }
 }
 
@@ -226,6 +227,7 @@ fn decode_profile(m: Option<proto::Profile>) -> Result<FailoverProfile, Malforme
         declines_promotion: m.declines_promotion,
         wait_ms: m.wait_ms,
         memory_limit_bytes: m.memory_limit_bytes,
+        slot_lease_ms: m.slot_lease_ms,
     })
 }
 

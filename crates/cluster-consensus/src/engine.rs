@@ -13,6 +13,7 @@
 //! meta.rs        persistent node metadata                 fence.rs       expiry of earlier leaders' leases
 //! relay.rs       relaying through a third member          pace.rs        adapts timeouts to the network
 //! identity.rs    restored nodes and copies                levels.rs      the feature level
+//! role_lease.rs  heartbeats within a node group           status.rs      reports to the leader
 //! ```
 //!
 //! Must not know: sockets, files, threads, wall clocks.
@@ -32,8 +33,10 @@ mod proposals;
 mod ready;
 mod recovery;
 mod relay;
+mod role_lease;
 mod serving;
 mod start;
+mod status;
 mod timing;
 mod voters;
 mod wire;
@@ -51,7 +54,7 @@ use raft::{RawNode, StateRole};
 pub use holdfast_cluster_state::election::DataPlaneReport;
 pub use io::{
     ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, ConsensusStatus,
-    Founding, HaltReason, Outgoing, Persist, ProposeError, Restored, Token,
+    Founding, HaltReason, Leases, Outgoing, Persist, ProposeError, Restored, Token,
 };
 pub use joining::NO_ANSWER;
 pub use recovery::{StoredStateSummary, describe, recover_alone};
@@ -70,8 +73,9 @@ use meta::{NodeMetadata, decode_meta};
 use pace::Pace;
 use proposals::Proposals;
 use relay::Relays;
+use role_lease::RoleLease;
 use serving::Serving;
-use start::{decode_snapshot_state, founded, members_of, raft_node, restore};
+use start::{decode_snapshot_state, founded, losses_in, members_of, raft_node, restore};
 use timing::ConsensusClock;
 
 /// This node's most recent contact with a leader.
@@ -128,11 +132,20 @@ pub struct ConsensusEngine {
     census: Option<recovery::Census>,
     leadership: Option<Leadership>,
     serving: Serving,
+    /// The safe index in the last write of the metadata.
+    saved_safe_index: u64,
+    /// The length of this node's slot leases, in ms. It is never above the one in its committed profile.
+    slot_lease_ms: u64,
+    /// Number of ticks for which this node has had a lease, but has not been allowed to serve some of its slots.
+    held_ticks: u64,
+    role: RoleLease,
+    /// The status that this node has sent last.
+    last_status: proto::Status,
     report: DataPlaneReport,
     /// The server's settings that decide failovers. `None` until the server has reported them.
     profile: Option<FailoverProfile>,
     /// True while the server is unable to answer clients.
-    is_stalled: bool,
+    is_server_stalled: bool,
     proposals: Proposals,
     joining: Option<Joining>,
     meeting: BTreeMap<BusAddress, joining::MeetTarget>,
@@ -170,7 +183,7 @@ pub struct ConsensusEngine {
     refused: u64,
     view_stale: bool,
     status_due: bool,
-    reported_lease: u64,
+    reported_leases: Leases,
     reported_leader: Option<NodeId>,
     out: ConsensusOutput,
 }
@@ -206,6 +219,7 @@ impl ConsensusEngine {
                 joining: None,
                 floor: 0,
                 fence_ms: 0,
+                role_lease_ms: 0,
                 file_id: restored.file_id,
                 stays_out: false,
                 was_removed: false,
@@ -217,6 +231,8 @@ impl ConsensusEngine {
             restore(&restored, &meta)?
         };
         let state = Arc::new(state);
+        let safe_index = restored.meta.as_ref().map_or(0, |meta| meta.safe_index);
+        let serving = Serving::new(&state, losses_in(&log)?, safe_index);
         let joining = meta.joining.is_some().then(Joining::default);
         let peers = restored.meta.iter().flat_map(|meta| &meta.peers);
         let mut learned = BTreeMap::new();
@@ -234,7 +250,12 @@ impl ConsensusEngine {
             clock,
             raft: raft_node(&meta, log, state.index),
             members: members_of(&state),
-            serving: Serving::new(&state),
+            serving,
+            saved_safe_index: safe_index,
+            slot_lease_ms: 0,
+            held_ticks: 0,
+            role: RoleLease::new(timing.with_margin(meta.role_lease_ms)),
+            last_status: proto::Status::default(),
             proposals: Proposals::new(meta.boot),
             state,
             meta,
@@ -253,7 +274,7 @@ impl ConsensusEngine {
             leadership: None,
             report: DataPlaneReport::default(),
             profile: None,
-            is_stalled: false,
+            is_server_stalled: false,
             joining,
             meeting: BTreeMap::new(),
             introductions: Vec::new(),
@@ -277,7 +298,7 @@ impl ConsensusEngine {
             refused: 0,
             view_stale: true,
             status_due: true,
-            reported_lease: 0,
+            reported_leases: Leases::default(),
             reported_leader: None,
             out: ConsensusOutput::default(),
             config,
@@ -326,8 +347,8 @@ impl ConsensusEngine {
                 self.status_due |= (report.ready, report.source) != (self.report.ready, self.report.source);
                 self.report = report;
             }
-            ConsensusInput::Profile(profile) => self.profile = Some(profile),
-            ConsensusInput::Stalled(is_stalled) => self.is_stalled = is_stalled,
+            ConsensusInput::Profile(profile) => self.set_profile(profile),
+            ConsensusInput::Stalled(is_stalled) => self.is_server_stalled = is_stalled,
             ConsensusInput::Limits(limits) => {
                 self.limits = limits;
                 self.set_failover_time(self.timing.failover_ms);
@@ -372,10 +393,9 @@ impl ConsensusEngine {
         }
         self.tick_pace();
         self.seed_election_timeout();
-        if self.ticks.is_multiple_of(timing::HEARTBEAT_TICKS as u64) {
-            self.status_due = true;
-        }
         self.pump();
+        self.tick_role();
+        self.tick_status();
         self.step_down_if_stuck();
         self.lead();
         self.announce_profile();
@@ -387,6 +407,50 @@ impl ConsensusEngine {
             self.announce_endpoint();
         }
         self.write_commit();
+        self.save_safe_index();
+        self.report_held_slots();
+    }
+
+    /// Tells the operator once why this node does not serve slots that it owns.
+    fn report_held_slots(&mut self) {
+        let is_held = self.serving.has_gains() && self.lease_until() > self.clock.eager;
+        self.held_ticks = if is_held { self.held_ticks + 1 } else { 0 };
+        if self.held_ticks == self.timing.status_ms / self.timing.tick_ms {
+            self.out.events.push(ConsensusEvent::AwaitingSlotLease);
+        }
+    }
+
+    /// Takes the server's settings. The leader relies on the slot lease in the committed profile. A shorter lease
+    /// therefore applies before it is proposed, and a longer one only after it is committed.
+    fn set_profile(&mut self, profile: FailoverProfile) {
+        self.profile = Some(profile);
+        let known = self.state.nodes.get(&self.meta.node);
+        let committed_ms = known.map_or(0, |node| node.profile.slot_lease_ms);
+        let wanted_ms = profile.slot_lease_ms.min(committed_ms);
+        if wanted_ms < self.slot_lease_ms {
+            self.serving.shorten(self.slot_lease_ms - wanted_ms);
+        } else if self.proposals.holds_profile() || self.is_behind() {
+            return;
+        }
+        self.slot_lease_ms = wanted_ms;
+    }
+
+    /// Returns how long a grantor waits for the longest slot lease in the cluster, in ms.
+    fn slot_lease_over_ms(&self) -> u64 {
+        let leases = self.state.nodes.values().map(|node| node.profile.slot_lease_ms);
+        self.timing.with_margin(leases.max().unwrap_or(0))
+    }
+
+    /// Returns the end of this primary's slot lease, on the `eager` clock.
+    fn slot_lease_until(&self) -> u64 {
+        self.serving.leases(self.meta.node, &self.state).slots_until
+    }
+
+    /// Returns the time until which this primary has both leases, on the `eager` clock.
+    fn lease_until(&self) -> u64 {
+        let leases = self.serving.leases(self.meta.node, &self.state);
+        let role_until = leases.role_until.max(self.role_lease_from_replicas());
+        leases.slots_until.min(role_until)
     }
 
     /// Proposes an update if this node's endpoint differs from the one in the cluster state.
@@ -413,6 +477,9 @@ impl ConsensusEngine {
 
     /// Proposes an update if this node's profile differs from the one in the cluster state. A single node needs none.
     fn announce_profile(&mut self) {
+        if let Some(profile) = self.profile {
+            self.set_profile(profile);
+        }
         let (node, nodes) = (self.meta.node, &self.state.nodes);
         let (Some(profile), Some(known)) = (self.profile, nodes.get(&node)) else {
             return;
@@ -430,6 +497,7 @@ impl ConsensusEngine {
     /// Collects the output at the end of a step.
     fn finish(&mut self) -> ConsensusOutput {
         self.complete_introductions();
+        self.serving.revoke(self.meta.raft_id, self.role.granted_until);
         if self.halted.is_some() {
             self.out.messages.clear();
             self.status_due = false;
@@ -447,15 +515,17 @@ impl ConsensusEngine {
                 self.serving.held(),
             ));
         }
-        let lease = self.serving.lease_until(self.meta.node, &self.state);
-        let lease_ms = if lease > self.clock.eager {
-            self.clock.raw_at(lease)
-        } else {
-            0
+        let raw = |until| match until > self.clock.eager {
+            true => self.clock.raw_at(until),
+            false => 0,
         };
-        if lease_ms != self.reported_lease {
-            self.reported_lease = lease_ms;
-            self.out.lease_until_ms = Some(lease_ms);
+        let leases = Leases {
+            slots_until_ms: raw(self.slot_lease_until()),
+            both_until_ms: raw(self.lease_until()),
+        };
+        if leases != self.reported_leases {
+            self.reported_leases = leases;
+            self.out.leases = Some(leases);
         }
         let leader = self.leader();
         if leader != self.reported_leader {
@@ -530,9 +600,10 @@ impl ConsensusEngine {
     /// Explains why this node is or is not serving, for test reports.
     pub fn explain(&self, now_ms: u64) -> String {
         format!(
-            "now {} {:?} joining {:?} {:?} leading {:?}",
+            "now {} {:?} {:?} joining {:?} {:?} leading {:?}",
             self.clock.eager_at(now_ms),
             self.serving,
+            self.role,
             self.joining,
             self.contact,
             self.leadership
@@ -540,7 +611,7 @@ impl ConsensusEngine {
     }
 
     fn is_lease_valid(&self, now_ms: u64) -> bool {
-        self.serving.lease_until(self.meta.node, &self.state) > self.clock.eager_at(now_ms)
+        self.lease_until() > self.clock.eager_at(now_ms)
     }
 
     /// Returns the leader, if one is known and has been in contact within the election timeout.
@@ -569,12 +640,23 @@ impl ConsensusEngine {
     /// Returns `true` if there may be committed entries that this node has not applied. This is the case if the leader
     /// has reported a higher index, or if this node has no contact with a leader.
     pub fn is_behind(&self) -> bool {
-        self.leadership.is_none() && (self.agreed > self.state.index || !self.in_contact())
+        self.committed_index() > self.state.index || !self.in_contact()
+    }
+
+    /// Returns the highest index that this node knows to be committed.
+    fn committed_index(&self) -> u64 {
+        match self.leadership {
+            Some(_) => self.state.index,
+            None => self.agreed.max(self.raft.raft.raft_log.committed),
+        }
     }
 
     fn in_contact(&self) -> bool {
-        let limit =
+        let mut limit =
             self.timing.raft_tick_ms * (timing::ELECTION_TICKS + timing::ELECTION_JITTER_TICKS) as u64;
+        if !self.raft.raft.promotable() {
+            limit += self.timing.status_ms; // a learner hears from the leader only that often
+        }
         self.leadership.is_some()
             || (self.contact.term > 0 && self.clock.patient.saturating_sub(self.contact.last_contact) < limit)
     }
@@ -604,7 +686,7 @@ impl ConsensusEngine {
             was_removed: self.meta.was_removed,
             must_join: self.must_join(),
             is_confirmed: self.identity.is_confirmed && !self.has_copied_log() && self.halted.is_none(),
-            is_stale: self.agreed > self.state.index && self.stuck(self.timing.stuck_ms),
+            is_stale: self.committed_index() > self.state.index && self.stuck(self.timing.stuck_ms),
             halted: self.halted.clone(),
         }
     }

@@ -146,6 +146,8 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     let shared = Arc::new(handle::DriverShared {
         view: ViewCell::new(view),
         lease_until: std::sync::atomic::AtomicU64::new(0),
+        slot_lease_until: std::sync::atomic::AtomicU64::new(0),
+        reports: Mutex::default(),
         contact_at: std::sync::atomic::AtomicU64::new(0),
         is_behind: std::sync::atomic::AtomicBool::new(false),
         status: Mutex::new(engine.status()),

@@ -31,10 +31,21 @@ fn regression_seeds() {
 }
 
 #[test]
+fn an_idle_node_sends_the_leader_little() {
+    let [small, large] = [32, 64].map(|nodes| simulation::scale::run(nodes, 1).unwrap());
+    // A status and a heartbeat per second, each with its answer.
+    let per_node = large
+        .leader_messages_per_second
+        .saturating_sub(small.leader_messages_per_second)
+        / 32;
+    assert!(per_node <= 5, "{small:?} {large:?}");
+}
+
+#[test]
 fn a_failover_is_done_within_a_second() {
     let figures = simulation::scale::run(16, 1).unwrap();
     assert!(
-        figures.failover_ms <= 1000 && figures.both_ms <= 1500,
+        figures.failover_ms <= 1000 && figures.both_ms <= 1500 && figures.zone_ms <= 1500,
         "{figures:?}"
     );
 }
@@ -170,7 +181,7 @@ fn a_restored_voter_does_not_help_to_lose_an_entry() {
 
 #[test]
 fn a_copy_of_a_running_node_is_refused_and_disturbs_nothing() {
-    check_with_seeded_bug(15, simulation::copies::start_a_copy, "at ");
+    check_with_seeded_bug(15, simulation::copies::start_a_copy, "was not agreed on");
 }
 
 #[test]
@@ -218,4 +229,48 @@ fn repeated_outages_do_not_slow_down_failovers() {
     for seed in 1..=4 {
         assert_eq!(simulation::slow::repeated_outages(seed), Ok(()), "seed {seed}");
     }
+}
+
+#[test]
+fn a_node_group_serves_without_a_majority_for_the_node_timeout() {
+    check_with_seeded_bug(6, simulation::availability::lose_the_majority, "not served");
+}
+
+#[test]
+fn an_in_sync_replica_fences_its_primary() {
+    check_with_seeded_bug(6, simulation::availability::split_a_group, "both serve");
+}
+
+#[test]
+fn only_the_slots_of_a_silent_group_wait_for_its_lease() {
+    check_with_seeded_bug(
+        4,
+        simulation::availability::take_slots_from_a_silent_group,
+        "both serve",
+    );
+}
+
+#[test]
+fn a_primary_needs_a_role_lease_from_a_replica_that_it_has_proposed() {
+    for seed in 1..=4 {
+        assert_eq!(
+            simulation::availability::cut_off_during_an_addition(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn failovers_between_slow_nodes_back_off() {
+    check_with_seeded_bug(4, simulation::availability::pause_each_primary, "failovers in");
+}
+
+#[test]
+fn node_groups_serve_through_an_election_on_slow_disks() {
+    check_with_seeded_bug(
+        6,
+        simulation::availability::lose_the_leader_on_slow_disks,
+        "not served",
+    );
 }

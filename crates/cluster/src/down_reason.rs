@@ -69,7 +69,12 @@ impl Cluster {
                 ". It has restarted, and a replica may have newer data; the leader's log has the details"
                     .to_owned()
             });
-            let cause = stalled.or(waits).unwrap_or_default();
+            let is_new = (!self.plane().group().is_confirmed).then(|| {
+                ". No leader has accepted this process yet. If it was started from a copy of a node's files, that \
+                 takes about cluster-node-timeout"
+                    .to_owned()
+            });
+            let cause = stalled.or(is_new).or(waits).unwrap_or_default();
             return format!("this node has no serving lease from a leader{cause}");
         }
         format!(

@@ -218,6 +218,10 @@ impl ControlPlane for RaftControlPlane {
         self.handle.is_lease_valid()
     }
 
+    fn has_slot_lease(&self) -> bool {
+        self.handle.has_slot_lease()
+    }
+
     fn silent_ms(&self) -> u64 {
         self.handle.silent_ms()
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
+use holdfast_engine::routing::failover_time;
 use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
@@ -132,6 +133,8 @@ pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
             Some(_) => u64::MAX,
             None => cluster.engine.memory_limit(),
         },
+        // The lease is renewed once per failover time, and must then have `cluster-node-timeout` left.
+        slot_lease_ms: (config.cluster_node_timeout() + failover_time(config)).as_millis() as u64,
     }
 }
 

@@ -94,6 +94,10 @@ impl ControlPlane for InMemoryControlPlane {
         left > 0
     }
 
+    fn has_slot_lease(&self) -> bool {
+        self.is_lease_valid()
+    }
+
     fn silent_ms(&self) -> u64 {
         0
     }

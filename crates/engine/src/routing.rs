@@ -32,8 +32,12 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Returns the cell that holds this node's copy of the cluster state.
     fn view(&self) -> &Arc<ViewCell>;
 
-    /// Returns `true` if this primary has a valid lease, the time-limited right to serve its slots.
+    /// Returns `true` if this primary has its slot lease and its role lease, and may serve (ADR 0019). Its view can
+    /// still be as old as `cluster-node-timeout`.
     fn is_lease_valid(&self) -> bool;
+
+    /// Returns `true` if this primary has its slot lease. Only an in-sync replica can then have replaced it.
+    fn has_slot_lease(&self) -> bool;
 
     /// Returns the time since the last contact with the Raft group, in ms.
     fn silent_ms(&self) -> u64;
@@ -147,8 +151,7 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if this primary lost its lease less than the current failover time ago. During that period, commands
-    /// wait instead of failing. Short gaps in the lease are normal after a Raft election or a promotion.
+    /// Returns `true` if this primary's lease is late, and commands wait for it instead of failing.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
@@ -167,10 +170,22 @@ impl SlotRouting {
             Ok(_) => now,
             Err(since) => since,
         };
-        now - since < self.failover_time(config).as_millis() as i64
+        now.abs_diff(since) < self.lease_wait_ms(config)
     }
 
-    /// Returns the shortest time until commands fail instead of waiting for the lease, in ms.
+    /// Returns how long commands wait for a late lease, in ms. A node that has had no leader for `cluster-node-timeout`,
+    /// or none since its start, is cut off and not just slow.
+    #[cold]
+    fn lease_wait_ms(&self, config: &Config) -> u64 {
+        let node_timeout_ms = config.cluster_node_timeout_ms();
+        let failover_ms = self.failover_time(config).as_millis() as u64;
+        match self.plane.silent_ms() <= node_timeout_ms {
+            true => node_timeout_ms.max(failover_ms),
+            false => failover_ms,
+        }
+    }
+
+    /// Returns the time after which a command that waits for the lease must check again, in ms.
     pub(crate) fn time_until_down_ms(&self, config: &Config) -> u64 {
         let failover_ms = self.failover_time(config).as_millis() as u64;
         let down_ms = match self.down_since_ms.load(Ordering::Relaxed) {
@@ -179,7 +194,7 @@ impl SlotRouting {
         };
         // The time can have passed since the caller decided to wait. The result is then small, but it grows, so that a
         // command that waits for longer does not spin.
-        failover_ms.abs_diff(down_ms).min(failover_ms)
+        self.lease_wait_ms(config).abs_diff(down_ms).min(failover_ms)
     }
 
     /// Returns the failover time in use. It is above the configured one while the network or the nodes are slow.

@@ -27,6 +27,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
             .collect()
     };
     proto::State {
+        losses: Vec::new(),
         cluster: state.cluster.to_string(),
         index: state.index,
         epoch: state.epoch,

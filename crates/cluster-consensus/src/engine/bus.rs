@@ -129,8 +129,14 @@ impl ConsensusEngine {
                 }
                 Ok(())
             }
-            Payload::Grant(grant) => {
-                self.handle_grant(from, &grant);
+            Payload::Grant(grant) => self.handle_grant(from, &grant),
+            Payload::Heartbeat(_) | Payload::RoleGrant(_) if may_be_copy => Ok(()),
+            Payload::Heartbeat(heartbeat) => {
+                self.handle_heartbeat(from, &heartbeat);
+                Ok(())
+            }
+            Payload::RoleGrant(grant) => {
+                self.handle_role_grant(from, &grant);
                 Ok(())
             }
             Payload::Propose(message) => {
@@ -264,7 +270,7 @@ impl ConsensusEngine {
             // the snapshot has replaced them.
             MessageType::MsgTimeoutNow if self.installed.is_some() => return Ok(()),
             MessageType::MsgSnapshot => {
-                let state = decode_snapshot_state(&message.get_snapshot().data)?;
+                let (state, _) = decode_snapshot_state(&message.get_snapshot().data)?;
                 let conf = message.get_snapshot().get_metadata().get_conf_state();
                 let member = [&conf.voters, &conf.learners, &conf.voters_outgoing]
                     .iter()
@@ -327,7 +333,7 @@ impl ConsensusEngine {
         }
     }
 
-    fn endpoint_of(&self, raft_id: RaftId) -> Option<Endpoint> {
+    pub(super) fn endpoint_of(&self, raft_id: RaftId) -> Option<Endpoint> {
         let known = || {
             let id = self.members.get(&raft_id)?;
             Some(self.state.nodes.get(id)?.endpoint.clone())
@@ -410,77 +416,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Sends this node's status to the leader, or to nodes that may know the leader.
-    pub(super) fn send_status(&mut self) {
-        let node_group = self.state.node_group_of(self.meta.node);
-        let node_group_epoch = node_group.map_or(0, |node_group| node_group.epoch);
-        let status = proto::Status {
-            sent: self.clock.eager,
-            boot: self.meta.boot,
-            applied: self.state.index,
-            node_group_epoch,
-            offset: self.report.position.offset,
-            history: self.report.position.history,
-            // Report no data until the restart counter (`boot`) is on disk. If the node restarted before that, it would
-            // reuse the counter value, and the leader would not notice the restart.
-            ready: self.report.ready && self.persisted_number > 0,
-            source: if self.persisted_number > 0 {
-                self.report.source as u32
-            } else {
-                0
-            },
-            stalled: self.is_stalled || self.stuck(self.timing.replace_voter_ms),
-            is_disk_stuck: self.stuck(self.timing.stuck_ms),
-            priority: self.report.priority,
-            health: self.health,
-            admitted: self.serving.had_lease(node_group_epoch),
-            pass_on: false,
-            needed_failover_ms: self.pace.needed_ms,
-            last_term: self.raft.raft.raft_log.last_term(),
-            last_index: self.raft.raft.raft_log.last_index(),
-        };
-        if self.leadership.is_some() {
-            self.handle_status(self.meta.raft_id, &status);
-            return;
-        }
-        self.send_status_via_relay(status);
-        if self.contact.leader != 0 && self.in_contact() {
-            self.send(self.contact.leader, Payload::Status(status));
-        } else {
-            let turn = self.turn(self.state.nodes.len());
-            let voters = self.state.voters().map(|node| node.raft_id);
-            let mut others: Vec<RaftId> = voters.chain(self.hint.take()).collect();
-            // All known voters may have left the cluster, so also try one other member, chosen round-robin.
-            let next = self.state.nodes.values().nth(turn);
-            others.extend(next.map(|node| node.raft_id));
-            // After a restart, members may have each other's addresses. So also send to addresses recorded in the
-            // cluster state, even to this node's own old address. If some member listens there now, it will reply.
-            let mine = self.state.nodes.get(&self.meta.node);
-            let former = next.into_iter().chain(mine);
-            let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
-            former.extend(std::mem::take(&mut self.named));
-            if self.state.nodes.is_empty() {
-                // A node that has just joined has no member list yet, so also contact the peers that have sent it
-                // messages. Otherwise a node that is removed right after joining would never learn of its removal.
-                others.extend(self.learned.keys());
-            }
-            others.retain(|raft_id| *raft_id != self.meta.raft_id);
-            for to in others {
-                self.send(to, Payload::Status(status));
-            }
-            for (to, endpoint) in former {
-                if self.endpoint_of(to).as_ref() != Some(&endpoint) || to == self.meta.raft_id {
-                    self.send_to(to, &endpoint, Payload::Status(status));
-                }
-            }
-        }
-        for to in std::mem::take(&mut self.mistaken) {
-            self.send(to, Payload::Status(status));
-        }
-    }
-
     /// Returns an index that cycles through `0..count`, advancing once per heartbeat.
-    fn turn(&self, count: usize) -> usize {
+    pub(super) fn turn(&self, count: usize) -> usize {
         self.ticks as usize / timing::HEARTBEAT_TICKS % count.max(1)
     }
 
@@ -527,12 +464,13 @@ impl ConsensusEngine {
         }
     }
 
-    pub(super) fn handle_grant(&mut self, from: RaftId, grant: &proto::Grant) {
+    pub(super) fn handle_grant(&mut self, from: RaftId, grant: &proto::Grant) -> Result<(), Malformed> {
+        let open = codec::decode_slots(&grant.held)?;
         if grant.boot != self.meta.boot || grant.term < self.contact.term {
-            return;
+            return Ok(());
         }
         if grant.sent > 0 {
-            self.relays.note_answer(self.clock.patient);
+            self.relays.note_answer();
             self.agreed = grant.applied;
             self.applied_by_all = grant.applied_by_all;
         }
@@ -548,7 +486,9 @@ impl ConsensusEngine {
                 ..known
             };
         }
-        self.apply_grant(grant);
+        self.take_leases(grant);
+        self.note_stored(&grant.stored);
+        self.view_stale |= self.serving.release(grant.safe_index, grant.applied, &open);
         if grant.has_down {
             let known = |members: &[RaftId]| -> Vec<NodeId> {
                 let nodes = members.iter().filter_map(|id| self.members.get(id).copied());
@@ -563,6 +503,7 @@ impl ConsensusEngine {
             self.update_down_nodes(down);
             self.update_readable_replicas(readable);
         }
+        Ok(())
     }
 
     pub(super) fn update_down_nodes(&mut self, down: Vec<NodeId>) {

@@ -1,4 +1,4 @@
-//! Tracks how long the leases that earlier leaders granted may remain valid. This duration is called the fence time.
+//! Tracks how long the role leases that earlier leaders granted may remain valid. This duration is called the fence time.
 //!
 //! The length of a lease depends on the settings of the leader that granted it, and on the network at that time. Each
 //! leader therefore includes its fence time in every message. A voter saves the fence time to disk, and reports it when

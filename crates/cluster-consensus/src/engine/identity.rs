@@ -5,9 +5,12 @@
 //! ```text
 //! the restart counter was used before          the files are old: the process must raise its counter
 //! same address and same log file               a restart: accepted at once
-//! otherwise, the known process is silent       a move or a restore: accepted after one lease
+//! otherwise, the known process is silent       a move or a restore: accepted after a wait
 //! otherwise, the known process keeps running   a copy: refused
 //! ```
+//!
+//! The wait is short for the same log file, whose lock shows that the known process has ended. For a copy of the file, it
+//! lasts until the slot lease of the known process has expired.
 //!
 //! A new leader knows no process yet, and neither do the voters that elect it. They ignore a process that may be a copy
 //! until its original has had time to make itself heard.
@@ -126,9 +129,18 @@ impl ConsensusEngine {
             self.identity.originals.insert(envelope.from, now);
             return false;
         }
-        // A node that has lost its leader turns to all voters well within the fence time.
         let heard = self.identity.originals.get(&envelope.from).copied().unwrap_or(0);
-        now < heard.max(self.contact.last_contact) + self.timing.fence_ms
+        let doubt_ms = self.doubt_ms(process.has_copied_log || is_replaced);
+        now < heard.max(self.contact.last_contact).saturating_add(doubt_ms)
+    }
+
+    /// Returns how long a node must have been silent before another process may take its place, in ms. Within the shorter
+    /// of the two times, a running node sends a status, and turns to all voters if it has lost its leader.
+    fn doubt_ms(&self, has_other_files: bool) -> u64 {
+        match has_other_files {
+            true => self.timing.fence_ms.saturating_add(self.slot_lease_over_ms()),
+            false => self.timing.fence_ms + self.timing.status_ms,
+        }
     }
 
     fn member(&self, raft_id: RaftId) -> Option<&Node> {
@@ -216,6 +228,7 @@ impl ConsensusEngine {
         may_be_copy: bool,
     ) -> bool {
         let (from, process) = (envelope.from, envelope.process.unwrap_or_default());
+        let doubt_ms = self.doubt_ms(process.has_copied_log);
         let Some(leadership) = self
             .leadership
             .as_mut()
@@ -265,7 +278,7 @@ impl ConsensusEngine {
         }
         let is_same_address = self.learned.get(&from).map(BusAddress::from) == Some(at.into());
         let is_restart = is_same_address && !process.has_copied_log;
-        let is_silent = now.saturating_sub(known.last_contact) >= self.timing.lease_over_ms;
+        let is_silent = now.saturating_sub(known.last_contact) >= doubt_ms;
         if !is_restart && (!is_silent || may_serve) {
             known
                 .rival
@@ -344,7 +357,8 @@ impl ConsensusEngine {
         Ok(())
     }
 
-    /// Continues as if the node had just restarted for the `boot`-th time.
+    /// Continues as if the node had just restarted for the `boot`-th time. Another process has used the old counter, so
+    /// that process has newer files, and may still be running.
     fn raise_restart_counter(&mut self, boot: u64) {
         if std::mem::take(&mut self.identity.is_confirmed) {
             self.proposals.abandon(&mut self.out);
@@ -352,6 +366,7 @@ impl ConsensusEngine {
         self.proposals.renumber(boot);
         self.serving.drop_lease();
         self.meta.boot = boot;
+        (self.meta.file_id, self.identity.catch_up_index) = (!self.identity.file_id, None);
         self.persist_meta(false);
         self.status_due = true;
         self.out.events.push(ConsensusEvent::Restored);

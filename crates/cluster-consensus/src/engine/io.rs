@@ -229,6 +229,8 @@ pub enum ConsensusEvent {
     Restored,
     /// There is no leader, and this node does not vote because its log is a copy and some voters are missing.
     Abstaining,
+    /// This primary has had held slots for a while, because their previous owner is silent and may still serve them.
+    AwaitingSlotLease,
     /// The failover time has adapted to this value, in milliseconds.
     FailoverTime(u64),
     /// The nodes that the leader considers dead.
@@ -271,9 +273,17 @@ pub struct ConsensusOutput {
     pub events: Vec<ConsensusEvent>,
     /// A new view.
     pub view: Option<View>,
-    /// The new expiry time of this primary's lease, in milliseconds on the caller's clock. `None` means that the lease
-    /// is unchanged, and 0 means that there is no lease.
-    pub lease_until_ms: Option<u64>,
+    /// This primary's leases, or `None` if they are unchanged.
+    pub leases: Option<Leases>,
+}
+
+/// The ends of a primary's leases, in milliseconds on the caller's clock. 0 means that there is no lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leases {
+    /// The end of the slot lease.
+    pub slots_until_ms: u64,
+    /// The time until which the primary has both leases, and may serve.
+    pub both_until_ms: u64,
 }
 
 /// State loaded from disk.

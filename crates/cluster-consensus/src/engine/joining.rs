@@ -744,7 +744,8 @@ impl ConsensusEngine {
         self.readable = None;
         self.raft = raft_node(&self.meta, log, state.index);
         self.members = members_of(&state);
-        self.serving = Serving::new(&state);
+        self.serving = Serving::new(&state, Vec::new(), 0);
+        self.role.reset();
         self.state = Arc::new(state);
         self.contact = Contact::default();
         self.persist_meta(true);

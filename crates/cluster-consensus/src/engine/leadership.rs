@@ -12,10 +12,10 @@
 //!
 //! Must not know: messages, Raft's log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_cluster_state::election::{self, DataPlaneReport, DataSource, Presence, Verdict};
-use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, Node, NodeGroup};
+use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, MAX_NODES, Node, NodeGroup};
 use holdfast_cluster_state::{NodeGroupId, NodeId, RaftId};
 
 use super::ConsensusEvent;
@@ -23,6 +23,9 @@ use super::identity::{AcceptedProcess, is_on_record};
 use super::serving::Loss;
 use super::timing::Timing;
 use crate::{codec, proto};
+
+/// How long a node has to find a new leader before that leader believes a report of its absence, in Raft ticks.
+const NEW_LEADER_GRACE_TICKS: u64 = 6;
 
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,7 +49,12 @@ pub(crate) struct Evidence {
     /// The config epoch in which the node was last granted a lease as a primary, or 0 if the node has had no lease
     /// since it started.
     admitted: u64,
-    /// Time by which all of the node's leases have expired, and the value of its restart counter at the last grant.
+    /// True if the node is a replica that has stopped waiting for its primary.
+    misses_primary: bool,
+    /// True if the node was recently replaced as a primary although it was alive.
+    backs_off: bool,
+    /// Time by which the node's role leases from this leader have expired, and the value of its restart counter at the
+    /// last grant.
     granted: Option<(u64, u64)>,
 }
 
@@ -84,9 +92,11 @@ pub(crate) struct Leadership {
     /// terms.
     pub start_index: u64,
     since: u64,
-    /// Time by which all leases from previous leaders have expired. Measured by `ConsensusClock::patient`.
+    /// Time by which all role leases from previous leaders have expired. Measured by `ConsensusClock::patient`.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
+    /// The nodes that a member of their group misses, and that have not reported to this leader either.
+    suspects: BTreeSet<RaftId>,
     /// The time at which each recent member joined. Such a member could not have sent a status earlier.
     joined: BTreeMap<RaftId, u64>,
     /// Maps each voter to the send time of the newest message that the voter has acknowledged. These times use the
@@ -107,9 +117,8 @@ pub(crate) struct Leadership {
     /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
     /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// The Raft log index up to which the leader has announced slot transfers. An announcement tells the new owner that
-    /// the previous owner no longer serves the slots.
-    announced_safe_index: u64,
+    /// The open losses, as (previous owner, index), for which an in-sync replica has revoked the role lease.
+    revoked: BTreeSet<(RaftId, u64)>,
 }
 
 impl Leadership {
@@ -125,6 +134,7 @@ impl Leadership {
             since: now,
             fence_until: now.saturating_add(fence_ms),
             evidence: BTreeMap::new(),
+            suspects: BTreeSet::new(),
             joined: BTreeMap::new(),
             acked: BTreeMap::new(),
             processes: BTreeMap::new(),
@@ -136,13 +146,13 @@ impl Leadership {
             down: Vec::new(),
             readable: Vec::new(),
             snapshots: BTreeMap::new(),
-            announced_safe_index: 0,
+            revoked: BTreeSet::new(),
         }
     }
 
     /// Records that a member has joined, so that it has time to send its first status.
     pub(crate) fn note_joined(&mut self, member: RaftId, now: u64, timing: &Timing) {
-        self.joined.retain(|_, at| now < *at + timing.lease_over_ms);
+        self.joined.retain(|_, at| now < *at + timing.dead_ms);
         self.joined.insert(member, now);
     }
 
@@ -188,7 +198,7 @@ impl Leadership {
     /// Returns the replication offsets of the members of a few node groups, for CLUSTER SHARDS on other nodes. `random`
     /// chooses the groups. The members of a group are reported together, so that their offsets can be compared.
     pub(crate) fn some_offsets(&self, state: &ClusterState, random: u64) -> Vec<proto::NodeOffset> {
-        const GROUPS_PER_GRANT: usize = 4;
+        const GROUPS_PER_GRANT: usize = 16;
         let groups = state.node_groups.values();
         let first = random as usize % groups.len().max(1);
         let chosen = groups
@@ -216,10 +226,10 @@ impl Leadership {
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
-        // A node that has just restarted or reconnected has not heard from this leader yet. Reset `reached`, because
+        // After a gap between its messages, a node has had no reason to hear from this leader. Reset `reached`, because
         // the old time would make the node look unreachable.
         let is_back =
-            status.boot > evidence.boot || now.saturating_sub(evidence.last_contact) >= timing.lease_ms;
+            status.boot > evidence.boot || now.saturating_sub(evidence.last_contact) >= timing.lease_ms / 2;
         *evidence = Evidence {
             last_contact: now,
             reached: if is_back { now } else { evidence.reached },
@@ -235,12 +245,25 @@ impl Leadership {
             } else {
                 0
             },
+            misses_primary: !status.missed.is_empty(),
+            backs_off: status.backs_off,
             granted: evidence.granted,
         };
+        self.suspects.remove(&from);
+        for missed in &status.missed {
+            // A member that is alive would be reporting often, because it notices the same trouble.
+            let limit_ms = match self.evidence.contains_key(missed) || self.joined.contains_key(missed) {
+                true => timing.lease_over_ms,
+                false => timing.raft_tick_ms * NEW_LEADER_GRACE_TICKS,
+            };
+            if self.silent(*missed, now) >= limit_ms && self.suspects.len() < MAX_NODES {
+                self.suspects.insert(*missed);
+            }
+        }
         true
     }
 
-    /// Handles a status message from a primary. Grants a lease and returns `true` if the primary may serve. The caller
+    /// Handles a status message from a primary. Grants both leases and returns `true` if the primary may serve. The caller
     /// must have checked that the leader's own lease is valid.
     pub(crate) fn grant(
         &mut self,
@@ -328,8 +351,15 @@ impl Leadership {
         let Some(raft_id) = state.nodes.get(&id).map(|node| node.raft_id) else {
             return Presence::Absent;
         };
+        // The members of a group without a serving primary report often.
+        let is_current =
+            |e: &Evidence| !e.cannot_receive(timing) && self.silent(raft_id, now) < timing.lease_over_ms;
         match self.evidence.get(&raft_id) {
-            Some(evidence) if self.alive(raft_id, now, timing) => Presence::Present(DataPlaneReport {
+            // Another replica is preferred to one that was just given up, until that one asks to be promoted.
+            Some(evidence) if is_current(evidence) && evidence.backs_off && !evidence.misses_primary => {
+                Presence::Unknown
+            }
+            Some(evidence) if is_current(evidence) => Presence::Present(DataPlaneReport {
                 priority: if evidence.is_stalled {
                     0
                 } else {
@@ -373,8 +403,8 @@ impl Leadership {
         evidence.is_some_and(|evidence| evidence.applied < index)
     }
 
-    /// Returns `true` if all of the node's leases have expired.
-    fn lease_expired(&self, raft_id: RaftId, now: u64) -> bool {
+    /// Returns `true` if the node has no role lease from any leader.
+    fn role_lease_expired(&self, raft_id: RaftId, now: u64) -> bool {
         let evidence = self.evidence.get(&raft_id);
         now >= self.fence_until
             && match evidence.and_then(|e| e.granted.map(|granted| (e.boot, granted))) {
@@ -383,50 +413,59 @@ impl Leadership {
             }
     }
 
-    /// Returns the highest log index up to which all slot transfers are complete. A transfer is complete once the
-    /// previous owner has stopped serving the slots.
-    pub(crate) fn safe_index<'a>(
-        &self,
-        state: &ClusterState,
-        losses: impl Iterator<Item = &'a Loss>,
-        now: u64,
-    ) -> u64 {
-        let open = losses
-            .filter(|loss| match loss.old_owner {
-                Some(old_owner) => {
-                    let knows = self
-                        .evidence
-                        .get(&old_owner)
-                        .is_some_and(|e| e.applied >= loss.index);
-                    !knows && !self.lease_expired(old_owner, now)
-                }
-                None => now < self.fence_until,
-            })
-            .map(|loss| loss.index)
-            .min();
-        open.map_or(state.index, |index| index.saturating_sub(1))
+    /// Returns `true` if the node's slot lease has expired. A slot lease is granted together with a role lease, and is
+    /// over at most `slot_lease_over_ms` later.
+    fn slot_lease_expired(&self, raft_id: RaftId, now: u64, slot_lease_over_ms: u64) -> bool {
+        let granted = self.evidence.get(&raft_id).and_then(|evidence| evidence.granted);
+        let role_over = granted.map_or(0, |(over, _)| over).max(self.fence_until);
+        now >= role_over.saturating_add(slot_lease_over_ms)
     }
 
-    /// Returns the nodes that may now start serving newly transferred slots. Maps each node to its restart counter.
-    ///
-    /// Only considers transfers at or before the Raft log index `safe_index`. For those transfers, the previous owner
-    /// is known to have stopped serving. Skips the transfers that an earlier call has handled.
-    pub(crate) fn new_owners_up_to<'a>(
+    /// Records the role leases that a replica has revoked for the open `losses`.
+    pub(crate) fn note_revoked(&mut self, revoked: &[proto::Revoked], losses: &[Loss]) {
+        for &proto::Revoked { primary, index } in revoked {
+            if losses
+                .iter()
+                .any(|loss| loss.index == index && loss.old_owner == Some(primary))
+            {
+                self.revoked.insert((primary, index));
+            }
+        }
+    }
+
+    /// Removes and returns the losses whose previous owner has stopped serving. That node has applied the entry, or it
+    /// has no slot lease, or it has a role lease from neither the leader nor its replicas.
+    pub(crate) fn close_losses(
         &mut self,
-        safe_index: u64,
-        losses: impl Iterator<Item = &'a Loss>,
-    ) -> BTreeMap<RaftId, u64> {
-        let announced = self.announced_safe_index;
-        self.announced_safe_index = announced.max(safe_index);
-        let over = losses.filter(|loss| loss.index > announced && loss.index <= safe_index);
-        over.filter_map(|loss| {
-            let new_owner = loss.new_owner?;
-            Some((new_owner, self.evidence.get(&new_owner)?.boot))
-        })
-        .collect()
+        losses: &mut Vec<Loss>,
+        state: &ClusterState,
+        now: u64,
+        slot_lease_over_ms: u64,
+    ) -> Vec<Loss> {
+        let has_stopped = |node: RaftId, index: u64| {
+            self.evidence.get(&node).is_some_and(|e| e.applied >= index)
+                || self.slot_lease_expired(node, now, slot_lease_over_ms)
+                || (self.revoked.contains(&(node, index)) && self.role_lease_expired(node, now))
+        };
+        let is_closed = |loss: &mut Loss| match loss.old_owner {
+            Some(node) => has_stopped(node, loss.index),
+            None => state
+                .nodes
+                .values()
+                .all(|node| has_stopped(node.raft_id, loss.index)),
+        };
+        let closed = losses.extract_if(.., is_closed).collect();
+        let first_open = losses.first().map_or(u64::MAX, |loss| loss.index);
+        self.revoked.retain(|(_, index)| *index >= first_open);
+        closed
     }
 
-    /// Returns `true` if the node was granted a lease that may still be valid.
+    /// Returns the restart counter in the node's latest status.
+    pub(crate) fn boot_of(&self, raft_id: RaftId) -> Option<u64> {
+        self.evidence.get(&raft_id).map(|evidence| evidence.boot)
+    }
+
+    /// Returns `true` if the node has a role lease from this leader that may still be valid.
     pub(crate) fn may_serve(&self, raft_id: RaftId, now: u64) -> bool {
         let granted = self.evidence.get(&raft_id).and_then(|evidence| evidence.granted);
         granted.is_some_and(|(over, _)| now < over)
@@ -437,36 +476,27 @@ impl Leadership {
             .evidence
             .get(&raft_id)
             .map_or(0, |evidence| evidence.last_contact);
-        now.saturating_sub(last_contact.max(self.since))
+        let joined = self.joined.get(&raft_id).copied().unwrap_or(0);
+        now.saturating_sub(last_contact.max(self.since).max(joined))
     }
 
     /// Returns `true` if the node has recently sent a status message. A result of `false` does not prove that the node
     /// is dead, because this leader may have just been elected. See [`Leadership::presumed_dead`].
     pub(crate) fn alive(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
-        let evidence = self.evidence.get(&raft_id);
-        evidence.is_some_and(|e| !e.cannot_receive(timing))
-            && self.silent(raft_id, now) < timing.lease_over_ms
+        self.evidence.contains_key(&raft_id)
+            && !self.presumed_dead(raft_id, now, timing)
+            && self.silent(raft_id, now) < timing.status_ms + timing.lease_over_ms
     }
 
-    /// Returns `true` if this leader considers the node dead. The rule depends on whether the leader has received a
-    /// status message from the node in this term:
-    ///
-    /// - If so, messages to or from the node must have been lost for a full lease period.
-    /// - If not, all leases from previous leaders must have expired, and the node must have been silent for six ticks.
+    /// Returns `true` if this leader considers the node dead. That takes one lease period if the node cannot receive, or
+    /// if a member of its group misses it too. Otherwise it takes several status intervals.
     pub(crate) fn presumed_dead(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
-        match self.evidence.get(&raft_id) {
-            Some(evidence) => {
-                evidence.cannot_receive(timing) || self.silent(raft_id, now) >= timing.lease_over_ms
-            }
-            None if self
-                .joined
+        self.suspects.contains(&raft_id)
+            || self.silent(raft_id, now) >= timing.dead_ms
+            || self
+                .evidence
                 .get(&raft_id)
-                .is_some_and(|at| now < at + timing.lease_over_ms) =>
-            {
-                false
-            }
-            None => now >= self.fence_until && self.silent(raft_id, now) >= timing.raft_tick_ms * 6,
-        }
+                .is_some_and(|e| e.cannot_receive(timing))
     }
 
     /// Returns `true` if a voter has been silent long enough to be replaced.
@@ -476,6 +506,8 @@ impl Leadership {
 
     /// Recomputes which nodes are dead and which replicas have data. Returns `true` if either list changed.
     pub(crate) fn update_health(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> bool {
+        self.suspects
+            .retain(|raft_id| state.node_of_raft(*raft_id).is_some());
         let down: Vec<RaftId> = state
             .nodes
             .values()
@@ -517,13 +549,15 @@ impl Leadership {
 
     /// Returns the failovers that are due, and records them so that the affected primaries get no further leases.
     ///
-    /// A failover is due when a primary is dead, has restarted, or reports that it cannot serve. Its lease must also
-    /// have expired. New verdicts are added to `events`.
+    /// A failover is due when a primary is dead, has restarted, or reports that it cannot serve. A primary that
+    /// may still have its slot lease is replaced only by an in-sync replica that asks for it. New verdicts are added to
+    /// `events`.
     pub(crate) fn failovers(
         &mut self,
         state: &ClusterState,
         now: u64,
         timing: &Timing,
+        slot_lease_over_ms: u64,
         events: &mut Vec<ConsensusEvent>,
     ) -> Vec<ClusterEntry> {
         let mut entries = Vec::new();
@@ -532,13 +566,26 @@ impl Leadership {
             let Some(primary) = state.nodes.get(&node_group.primary) else {
                 continue;
             };
-            if node_group.replicas.is_empty() || !self.lease_expired(primary.raft_id, now) {
+            if node_group.replicas.is_empty() || !self.role_lease_expired(primary.raft_id, now) {
                 continue;
             }
             let evidence = self.evidence.get(&primary.raft_id);
             let has_restarted = evidence.is_some_and(|e| !e.has_data_of(node_group));
+            let is_unleased =
+                has_restarted || self.slot_lease_expired(primary.raft_id, now, slot_lease_over_ms);
+            let evidence_of = |id: &NodeId| self.evidence.get(&state.nodes.get(id)?.raft_id);
+            let asks = |id: &NodeId| {
+                evidence_of(id).is_some_and(|e| e.misses_primary && e.epoch == node_group.epoch)
+            };
+            if !is_unleased && !node_group.replicas.iter().any(asks) {
+                continue;
+            }
+            let may_promote = |id: &NodeId| is_unleased || (node_group.in_sync.contains(id) && asks(id));
             let verdict = if has_restarted || self.presumed_dead(primary.raft_id, now, timing) {
-                let verdict = self.elect(state, node_group, now, timing);
+                let verdict = match self.elect(state, node_group, now, timing) {
+                    Verdict::Promote(to, _) if !may_promote(&to) => Verdict::WaitFor(primary.id),
+                    verdict => verdict,
+                };
                 let running = self
                     .elections
                     .get(&node_group.id)
@@ -563,16 +610,14 @@ impl Leadership {
                 verdict
             } else if evidence.is_some_and(|e| e.is_stalled || !e.report.ready)
                 && let Some(to) = self.in_sync_successor(state, node_group, now, timing)
+                && may_promote(&to)
             {
                 Verdict::Promote(to, FailoverKind::Automatic)
             } else {
                 continue;
             };
             if let Verdict::Promote(to, kind) = verdict
-                && let Some(chosen) = state
-                    .nodes
-                    .get(&to)
-                    .and_then(|node| self.evidence.get(&node.raft_id))
+                && let Some(chosen) = evidence_of(&to)
                 && self.failing.insert(node_group.id, node_group.epoch) != Some(node_group.epoch)
             {
                 entries.push(ClusterEntry::Failover {

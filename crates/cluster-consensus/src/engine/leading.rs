@@ -3,6 +3,8 @@
 //!
 //! Must not know: how the nodes' reports are evaluated (see `leadership`).
 
+use std::collections::BTreeSet;
+
 use holdfast_cluster_state::state::{ClusterEntry, Node};
 use holdfast_cluster_state::{NodeId, RaftId};
 use prost::Message as _;
@@ -11,6 +13,7 @@ use raft::{ProgressState, SnapshotStatus};
 
 use super::proposals::incarnation_of;
 use super::ready::member_changes;
+use super::serving::LeaderLeases;
 use super::voters::{self, Health};
 use super::{ConsensusEngine, Timing, codec, proto, timing};
 use crate::proto::envelope::Payload;
@@ -57,7 +60,7 @@ impl ConsensusEngine {
     /// votes, and all leases would expire for lack of a leader.
     pub(super) fn step_down_if_stuck(&mut self) {
         // If the server is stalled too, the disk has been hanging for a while, and a failover is waiting for this leader.
-        let limit_ms = match self.is_stalled {
+        let limit_ms = match self.is_server_stalled {
             true => 2 * self.timing.tick_ms,
             false => self.timing.stuck_ms,
         };
@@ -80,7 +83,8 @@ impl ConsensusEngine {
         let (Some(leadership), Some(primary)) = (&self.leadership, primary) else {
             return;
         };
-        let is_served = leadership.may_serve(primary.raft_id, self.clock.patient);
+        let recently = self.clock.patient.saturating_sub(self.timing.status_ms);
+        let is_served = leadership.may_serve(primary.raft_id, recently);
         if primary.id == self.meta.node || is_served {
             self.transfer_leadership();
         }
@@ -131,7 +135,8 @@ impl ConsensusEngine {
         if !self.established() || self.lease_timing().is_none() {
             return;
         }
-        let now = self.clock.patient;
+        self.close_losses();
+        let (now, slot_lease_over_ms) = (self.clock.patient, self.slot_lease_over_ms());
         let Some(leadership) = &mut self.leadership else {
             return;
         };
@@ -145,11 +150,15 @@ impl ConsensusEngine {
             self.health = leadership.health;
             self.update_down_nodes(down);
             self.update_readable_replicas(readable);
+            let live = self.members.iter().filter(|(_, id)| !self.down.contains(id));
+            let live: Vec<RaftId> = live.map(|(member, _)| *member).collect();
+            self.send_news(live, true);
         }
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        for entry in leadership.failovers(&self.state, now, &self.timing, &mut self.out.events) {
+        let events = &mut self.out.events;
+        for entry in leadership.failovers(&self.state, now, &self.timing, slot_lease_over_ms, events) {
             if !self.proposals.add(None, entry.clone(), self.ticks) {
                 self.given_up(&entry);
             }
@@ -168,13 +177,6 @@ impl ConsensusEngine {
             return;
         }
         let process = self.check_restart_counter(from);
-        if self
-            .members
-            .get(&from)
-            .is_some_and(|id| self.state.is_primary(*id))
-        {
-            self.need_failover_time(status.needed_failover_ms);
-        }
         let lease_timing = self.lease_timing();
         let alone = lease_timing.is_some();
         let now = self.clock.patient;
@@ -206,78 +208,99 @@ impl ConsensusEngine {
         }
         let required_index = self.serving.required_index(node.id);
         let serve = alone && leadership.grant(node, now, status, &self.state, required_index, &self.timing);
-        let losses = self.serving.losses.iter();
-        let safe_index = if alone {
-            leadership.safe_index(&self.state, losses, now)
-        } else {
-            0
-        };
-        let news = status.health != leadership.health;
+        leadership.note_revoked(&status.revoked, &self.serving.losses);
+        let lacks_health = status.health != leadership.health;
+        let offsets = leadership.some_offsets(&self.state, super::mix(status.sent, now));
+        self.close_losses();
         let grant = proto::Grant {
-            term: leadership.term,
             sent: status.sent,
             boot: status.boot,
             serve,
             node_group_epoch: status.node_group_epoch,
             lease_ms: lease_timing.map_or(0, |timing| timing.lease_ms),
             process: if alone { process } else { 0 },
-            safe_index,
-            health: leadership.health,
-            has_down: news,
-            down: if news { leadership.down.clone() } else { Vec::new() },
-            applied: self.state.index,
             applied_by_all: self.applied_by_all,
             stored,
-            offsets: leadership.some_offsets(&self.state, super::mix(status.sent, now)),
-            readable: if news {
-                leadership.readable.clone()
-            } else {
-                Vec::new()
-            },
+            offsets,
+            ..self.news(lacks_health)
         };
-        let losses = self.serving.losses.iter();
-        let mut gainers = leadership.new_owners_up_to(safe_index, losses);
-        gainers.remove(&from);
-        for (new_owner, boot) in gainers {
-            // Tell the new owner immediately that it may serve the slots. Otherwise it would have to wait for the reply
-            // to its next status message.
-            self.notify_safe_index(new_owner, boot, &grant);
-        }
         if from == self.meta.raft_id {
-            self.apply_grant(&grant);
+            self.take_leases(&grant);
+            self.note_stored(&grant.stored);
         } else {
             self.send(from, Payload::Grant(grant));
         }
     }
 
-    /// Tells the new owner of some slots that the previous owner has stopped serving them.
-    fn notify_safe_index(&mut self, new_owner: RaftId, boot: u64, grant: &proto::Grant) {
-        if new_owner == self.meta.raft_id {
-            self.view_stale |= self.serving.safe_up_to(grant.safe_index);
+    /// Closes the losses whose previous owners have stopped serving, and tells the new owners at once.
+    fn close_losses(&mut self) {
+        if self.serving.safe_index >= self.state.index {
             return;
         }
-        let notification = proto::Grant {
-            term: grant.term,
-            boot,
-            safe_index: grant.safe_index,
-            ..proto::Grant::default()
+        let (now, over_ms) = (self.clock.patient, self.slot_lease_over_ms());
+        let Some(leadership) = &mut self.leadership else {
+            return;
         };
-        self.send(new_owner, Payload::Grant(notification));
+        let closed = leadership.close_losses(&mut self.serving.losses, &self.state, now, over_ms);
+        let first_open = self.serving.losses.first();
+        let safe_index = first_open.map_or(self.state.index, |loss| loss.index.saturating_sub(1));
+        let open = self.serving.open_slots();
+        self.view_stale |= self.serving.release(safe_index, self.state.index, &open);
+        let new_owners: BTreeSet<RaftId> = closed.iter().filter_map(|loss| loss.new_owner).collect();
+        self.send_news(new_owners, false);
     }
 
-    /// Takes the lease and the safe index from a grant.
-    pub(super) fn apply_grant(&mut self, grant: &proto::Grant) {
-        // The time `sent` means nothing to another process, even if it has the same restart counter.
-        if grant.process == self.identity.process {
-            self.confirm(grant.applied);
-            self.measure_grant(grant);
-            if grant.serve {
-                self.serving
-                    .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
+    /// Returns a grant without leases. It lists the held slots and, `with_health`, the dead nodes and readable replicas.
+    fn news(&self, with_health: bool) -> proto::Grant {
+        let Some(leadership) = &self.leadership else {
+            return proto::Grant::default();
+        };
+        let list = |members: &Vec<RaftId>| if with_health { members.clone() } else { Vec::new() };
+        proto::Grant {
+            term: leadership.term,
+            safe_index: self.serving.safe_index,
+            applied: self.state.index,
+            held: codec::encode_slots(&self.serving.open_slots()),
+            health: leadership.health,
+            has_down: with_health,
+            down: list(&leadership.down),
+            readable: list(&leadership.readable),
+            ..proto::Grant::default()
+        }
+    }
+
+    /// Sends the news to members that would otherwise get them only in reply to their next status.
+    fn send_news(&mut self, members: impl IntoIterator<Item = RaftId>, with_health: bool) {
+        for member in members {
+            let boot = self.leadership.as_ref().and_then(|l| l.boot_of(member));
+            if let Some(boot) = boot
+                && member != self.meta.raft_id
+            {
+                let news = self.news(with_health);
+                self.send(member, Payload::Grant(proto::Grant { boot, ..news }));
             }
         }
-        self.note_stored(&grant.stored);
-        self.view_stale |= self.serving.safe_up_to(grant.safe_index);
+    }
+
+    /// Takes the leases from a grant.
+    pub(super) fn take_leases(&mut self, grant: &proto::Grant) {
+        // The time `sent` means nothing to another process, even if it has the same restart counter.
+        if grant.process != self.identity.process {
+            return;
+        }
+        self.confirm(grant.applied);
+        self.note_leader_index(grant.applied);
+        self.note_working_leader(grant.term);
+        let role_until = grant.sent.saturating_add(grant.lease_ms);
+        let slots_until = role_until.max(grant.sent.saturating_add(self.slot_lease_ms));
+        self.serving.accepted(slots_until);
+        if grant.serve {
+            let leases = LeaderLeases {
+                slots_until,
+                role_until,
+            };
+            self.serving.granted(leases, grant.node_group_epoch);
+        }
     }
 
     fn health_of(&self, id: NodeId) -> Health {
@@ -297,7 +320,10 @@ impl ConsensusEngine {
             .get(node.raft_id)
             .map_or(0, |progress| progress.matched);
         let caught_up = matched + MAX_VOTER_LAG_ENTRIES >= raft.raft_log.committed;
-        if caught_up && leadership.alive(node.raft_id, now, &self.timing) {
+        // A voter answers every heartbeat, so its silence shows long before its next status is due.
+        let is_silent =
+            node.voter && self.clock.eager >= leadership.echo_of(node.raft_id) + self.timing.lease_over_ms;
+        if caught_up && !is_silent && leadership.alive(node.raft_id, now, &self.timing) {
             Health::Fit
         } else {
             Health::Doubtful

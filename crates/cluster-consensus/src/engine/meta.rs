@@ -10,6 +10,9 @@ use super::{ConsensusEngine, wire};
 use crate::codec::{self, Malformed};
 use crate::proto;
 
+/// Shortest interval between two writes of the safe index, in ticks.
+const SAFE_INDEX_SAVE_TICKS: u64 = 40;
+
 /// Node metadata stored alongside the log.
 #[derive(Clone, Debug)]
 pub(super) struct NodeMetadata {
@@ -28,6 +31,8 @@ pub(super) struct NodeMetadata {
     /// Once a leader has been silent for this many milliseconds, all leases that it granted have expired. See the
     /// `fence` module.
     pub(super) fence_ms: u64,
+    /// The longest role lease that this node has granted as a replica and that may still be valid, in ms.
+    pub(super) role_lease_ms: u64,
     /// Identifies the last log file that was known to be complete. See the `identity` module.
     pub(super) file_id: u64,
     /// True if an operator has removed the node from a cluster, and it has not joined one since.
@@ -38,6 +43,7 @@ pub(super) struct NodeMetadata {
 
 impl ConsensusEngine {
     pub(super) fn persist_meta(&mut self, reset: bool) {
+        self.saved_safe_index = self.serving.safe_index;
         let log = self.raft.store();
         let (snapshot, hard_state) = if reset {
             let has = log.snapshot.get_metadata().index > 0;
@@ -57,6 +63,15 @@ impl ConsensusEngine {
             ..Persist::default()
         };
         self.write(persist);
+    }
+
+    /// Stores the safe index now and then. After a restart of all nodes, the leader would otherwise take old losses for
+    /// open ones, and wait for the slot leases of nodes that are long gone.
+    pub(super) fn save_safe_index(&mut self) {
+        let is_due = self.ticks.is_multiple_of(SAFE_INDEX_SAVE_TICKS);
+        if is_due && self.unwritten_since.is_none() && self.serving.safe_index > self.saved_safe_index {
+            self.persist_meta(false);
+        }
     }
 
     fn encode_meta(&self) -> proto::NodeMeta {
@@ -83,9 +98,11 @@ impl ConsensusEngine {
             joining_unanswered: wanted.is_some_and(|wanted| !wanted.has_answered),
             floor: meta.floor,
             fence_ms: meta.fence_ms,
+            role_lease_ms: meta.role_lease_ms,
             file_id: meta.file_id,
             stays_out: meta.stays_out,
             was_removed: meta.was_removed,
+            safe_index: self.serving.safe_index,
             peers: self
                 .learned
                 .iter()
@@ -127,6 +144,7 @@ pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<NodeMetadata, Malfor
         joining: is_joining.then_some(joining),
         floor: meta.floor,
         fence_ms: meta.fence_ms,
+        role_lease_ms: meta.role_lease_ms,
         file_id: meta.file_id,
         stays_out: meta.stays_out,
         was_removed: meta.was_removed,

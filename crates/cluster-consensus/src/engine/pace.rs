@@ -1,16 +1,18 @@
-//! Adapts the failover time, and with it all leases and election timeouts, to round trips and stalls (ADR 0051).
+//! Adapts the failover time, and with it role leases and election timeouts, to round trips, stalls and slow disks (ADR
+//! 0051).
 //!
-//! Every node measures how long its lease had to last until the next one arrived. The leader also measures this for its
-//! own lease. It chooses a failover time that suits itself and all primaries, and announces it in every message. Without
-//! a leader, a node lengthens its timeouts when elections keep failing.
+//! The leader measures how long its own lease had to last until a majority renewed it. It chooses the cluster's failover
+//! time from that, and announces it in every message. Each primary does the same for its node group alone. Without a
+//! leader, a node lengthens its timeouts while its disk is slow, and when elections keep failing.
 //!
 //! Must not know: why a longer lease is safe (see `fence`).
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use super::{ConsensusEngine, ConsensusEvent, timing};
-use crate::proto;
+use raft::INVALID_ID;
+
+use super::{ConsensusEngine, ConsensusEvent, mix, timing};
 
 /// Length of a measuring period, in ticks. Only the worst delay of each period counts, because one stall delays many
 /// messages.
@@ -26,9 +28,9 @@ const SHRINK_TICKS: u64 = 200;
 /// Number of terms that may pass without a working leader before each further term doubles the failover time.
 const FREE_TERMS: u64 = 2;
 
-/// A node's measurements.
+/// The delays with which a lease was renewed.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Delays {
     /// The failover time that the worst delay of each period in the window called for, newest first, in ms.
     window: VecDeque<u64>,
     /// The failover time that the window called for at the end of each remembered period, newest first, in ms.
@@ -37,16 +39,25 @@ pub(super) struct Pace {
     worst_ms: u64,
     /// The failover time that repeated delays call for, in ms.
     pub(super) needed_ms: u64,
+}
+
+/// A node's measurements of the Raft group.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// On the leader: the delays of the majority's echoes.
+    delays: Delays,
     /// On the leader: the longest failover time that was needed since the last chance to shrink it, in ms.
     peak_ms: u64,
-    /// The term of the newest grant, and the time at which its status was sent.
-    last_grant: (u64, u64),
+    /// The term of the last leader that has answered a status.
+    answered_term: u64,
     /// On the leader: the term, and the newest stamp that a majority has echoed in it.
     last_echo: (u64, u64),
     /// The last term that had a working leader, or that has already doubled the failover time.
     counted_term: Option<u64>,
     /// Time since Raft's last tick, in ms.
     raft_elapsed_ms: u64,
+    /// The time until which this node waits for other voters to store their votes, on the `patient` clock.
+    votes_due: u64,
 }
 
 /// Records a lease that began at `start`. Returns the time from the start of the previous lease until `now`, or 0 if the
@@ -63,6 +74,11 @@ impl ConsensusEngine {
     /// Ticks Raft, less often if the failover time has grown. Heartbeats keep their interval, so that more of them can be
     /// lost without effect.
     pub(super) fn tick_raft(&mut self) {
+        if self.is_in_election()
+            && (self.unwritten_since.is_some() || self.clock.patient < self.pace.votes_due)
+        {
+            return;
+        }
         self.pace.raft_elapsed_ms += self.timing.tick_ms;
         if self.pace.raft_elapsed_ms >= self.timing.raft_tick_ms {
             self.pace.raft_elapsed_ms %= self.timing.raft_tick_ms;
@@ -74,10 +90,29 @@ impl ConsensusEngine {
         }
     }
 
+    /// Returns `true` if this node has begun a term, or has learned of one, that has no leader yet.
+    fn is_in_election(&self) -> bool {
+        self.raft.raft.leader_id == INVALID_ID && self.raft.raft.term > self.contact.term
+    }
+
+    /// Extends an election by a multiple of the time that this node's last write took, because the other voters' disks
+    /// are probably as slow. The multiple is random, so that the next attempts are far enough apart.
+    pub(super) fn measure_write(&mut self) {
+        let now = self.clock.patient;
+        if let Some(since) = self.unwritten_since
+            && self.is_in_election()
+        {
+            let write_ms = now.saturating_sub(since).min(self.limits.max_failover_ms);
+            let jitter_ms = mix(self.identity.process, now) % (3 * write_ms + 1);
+            self.pace.votes_due = now + 2 * write_ms + jitter_ms;
+        }
+    }
+
     pub(super) fn tick_pace(&mut self) {
         self.measure_majority();
         if self.ticks.is_multiple_of(PERIOD_TICKS) {
-            self.pace.end_period();
+            self.pace.delays.end_period();
+            self.role.delays.end_period();
         }
         let term = self.raft.raft.term;
         let counted_term = self.pace.counted_term.get_or_insert(term);
@@ -88,7 +123,9 @@ impl ConsensusEngine {
         if self.leadership.is_none() {
             return;
         }
-        self.need_failover_time(self.pace.needed_ms);
+        let needed_ms = self.pace.delays.needed_ms;
+        self.pace.peak_ms = self.pace.peak_ms.max(needed_ms);
+        self.set_failover_time(self.timing.failover_ms.max(needed_ms));
         if self.ticks.is_multiple_of(SHRINK_TICKS) {
             let peak_ms = std::mem::take(&mut self.pace.peak_ms);
             self.set_failover_time(peak_ms.max(self.timing.failover_ms / 2));
@@ -98,16 +135,12 @@ impl ConsensusEngine {
 
     /// Returns `true` if the leader of `term` works: it has answered a status of this node, or a majority echoes it.
     fn has_working_leader(&self, term: u64) -> bool {
-        self.pace.last_grant.0 == term || self.pace.last_echo.0 == term
+        self.pace.answered_term == term || self.pace.last_echo.0 == term
     }
 
-    /// Measures how long a lease had to last until `grant` arrived.
-    pub(super) fn measure_grant(&mut self, grant: &proto::Grant) {
-        let pace = &mut self.pace;
-        let gap_ms = renewal_gap(&mut pace.last_grant, grant.term, grant.sent, self.clock.eager);
-        let needed_ms = (2 * gap_ms).saturating_mul(self.timing.failover_ms) / self.timing.lease_ms;
-        pace.worst_ms = pace.worst_ms.max(needed_ms);
-        pace.counted_term = Some(grant.term);
+    /// Records that the leader of `term` has answered a status of this node.
+    pub(super) fn note_working_leader(&mut self, term: u64) {
+        (self.pace.answered_term, self.pace.counted_term) = (term, Some(term));
     }
 
     /// Measures how long the leader's own lease had to last until a majority renewed it.
@@ -126,22 +159,21 @@ impl ConsensusEngine {
             let gap_ms = renewal_gap(&mut self.pace.last_echo, leadership.term, *stamp, now);
             let needed_ms =
                 (3 * gap_ms / 2).saturating_mul(self.timing.failover_ms) / self.timing.leader_lease_ms;
-            self.pace.worst_ms = self.pace.worst_ms.max(needed_ms);
+            self.pace.delays.note(needed_ms);
         }
     }
 
-    /// Makes the leader use a failover time of at least `needed_ms` for a while.
-    pub(super) fn need_failover_time(&mut self, needed_ms: u64) {
-        self.pace.peak_ms = self.pace.peak_ms.max(needed_ms);
-        self.set_failover_time(self.timing.failover_ms.max(needed_ms));
-    }
-
-    /// Changes the failover time to `wanted_ms`, rounded up to the next step and kept within its limits.
-    pub(super) fn set_failover_time(&mut self, wanted_ms: u64) {
+    /// Returns the failover time `wanted_ms`, rounded up to the next step and kept within its limits.
+    pub(super) fn limit_failover_time(&self, wanted_ms: u64) -> u64 {
         let (configured_ms, step_ms) = self.failover_steps();
         let max_ms = self.limits.max_failover_ms.clamp(configured_ms, u32::MAX.into());
         let above_ms = wanted_ms.min(max_ms).saturating_sub(configured_ms);
-        let failover_ms = max_ms.min(configured_ms + above_ms.next_multiple_of(step_ms));
+        max_ms.min(configured_ms + above_ms.next_multiple_of(step_ms))
+    }
+
+    /// Changes the cluster's failover time, as far as its limits allow.
+    pub(super) fn set_failover_time(&mut self, wanted_ms: u64) {
+        let failover_ms = self.limit_failover_time(wanted_ms);
         if failover_ms != self.timing.failover_ms {
             self.timing = self.timing.stretched(failover_ms);
             self.out.events.push(ConsensusEvent::FailoverTime(failover_ms));
@@ -159,7 +191,12 @@ impl ConsensusEngine {
     }
 }
 
-impl Pace {
+impl Delays {
+    /// Records a delay that calls for the failover time `needed_ms`.
+    pub(super) fn note(&mut self, needed_ms: u64) {
+        self.worst_ms = self.worst_ms.max(needed_ms);
+    }
+
     fn end_period(&mut self) {
         self.window.push_front(std::mem::take(&mut self.worst_ms));
         self.window.truncate(WINDOW_PERIODS);

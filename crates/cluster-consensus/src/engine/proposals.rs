@@ -106,6 +106,12 @@ impl Proposals {
         self.pending.values().any(|pending| pending.entry == *entry)
     }
 
+    /// Returns `true` if a change of this node's profile is pending.
+    pub(super) fn holds_profile(&self) -> bool {
+        let mut entries = self.pending.values().map(|pending| &pending.entry);
+        entries.any(|entry| matches!(entry, ClusterEntry::Profile { .. }))
+    }
+
     /// Returns `true` if the proposal with this token has no answer yet.
     pub(super) fn awaits(&self, token: Token) -> bool {
         let mut origins = self.pending.values().map(|pending| &pending.purpose);
@@ -243,6 +249,7 @@ impl ConsensusEngine {
         }
         let resend_ticks = RESEND_TICKS * self.timing.raft_tick_ms / self.timing.tick_ms;
         for (number, entry) in self.proposals.due(self.ticks, resend_ticks) {
+            self.role.note_proposal(number, &entry);
             let proposal = proto::Proposal {
                 origin: self.meta.raft_id,
                 number,

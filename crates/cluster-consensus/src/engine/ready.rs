@@ -2,7 +2,7 @@
 //!
 //! Must not know: what the entries mean. This module only applies them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_cluster_state::NodeId;
@@ -16,6 +16,7 @@ use raft::eraftpb::{
 use raft::{Ready, StateRole};
 
 use super::leadership::Leadership;
+use super::serving::Loss;
 use super::{
     Awaiting, ConsensusEngine, ConsensusEvent, Contact, HaltReason, Persist, decode_snapshot_state,
     members_of, mix, timing, wire,
@@ -141,6 +142,7 @@ impl ConsensusEngine {
     }
 
     pub(super) fn persisted(&mut self, number: u64) {
+        self.measure_write();
         self.persisted_number = self.persisted_number.max(number);
         self.unwritten_since = (self.persisted_number < self.persist_number).then_some(self.clock.patient);
         let mut done = None;
@@ -221,14 +223,14 @@ impl ConsensusEngine {
     /// Installs the state from a leader's snapshot, which was validated on arrival.
     pub(super) fn install(&mut self, snapshot: &Snapshot) {
         match decode_snapshot_state(&snapshot.data) {
-            Ok(mut state) => {
+            Ok((mut state, losses)) => {
                 state.index = snapshot.get_metadata().index;
                 self.installed = Some(state.index);
                 if state.era > self.state.era && !self.state.nodes.is_empty() {
                     self.out.events.push(ConsensusEvent::Recovered);
                 }
                 self.members = members_of(&state);
-                self.serving.restored(&state);
+                self.serving.restored(&state, losses);
                 self.state = Arc::new(state);
                 self.adopt_addresses(|_| true);
                 self.proposals
@@ -280,6 +282,11 @@ impl ConsensusEngine {
             Ok(proposal) => proposal,
             Err(why) => return self.halt(HaltReason::Unreadable(why)),
         };
+        let was_in_sync = match &change {
+            ClusterEntry::Failover { fence, .. } => state.node_groups.get(&fence.node_group),
+            _ => None,
+        };
+        let was_in_sync = was_in_sync.map(|group| group.in_sync.clone()).unwrap_or_default();
         let conf = members.then(|| member_changes(state, &change));
         let result = state.apply_proposal(entry.index, origin, number, &change);
         if let (Some(conf), Ok(Applied { changes, .. })) = (conf, &result)
@@ -287,21 +294,27 @@ impl ConsensusEngine {
         {
             self.change_members(&conf);
         }
-        self.applied(entry.index, &result);
+        if result.is_ok() {
+            self.note_failover(&change);
+        }
+        self.applied(entry.index, &result, &was_in_sync);
         if origin == self.meta.raft_id {
             self.answer(number, result);
         }
     }
 
-    fn applied(&mut self, index: u64, result: &Result<Applied, Rejected>) {
+    /// Handles the result of an entry. For a failover, `was_in_sync` is the group's in-sync set before the entry.
+    fn applied(&mut self, index: u64, result: &Result<Applied, Rejected>, was_in_sync: &BTreeSet<NodeId>) {
         let Ok(applied) = result else { return };
         if applied.changes.is_empty() {
             return;
         }
         let state = Arc::clone(&self.state);
-        self.serving.note(self.meta.node, index, &applied.changes, &state);
+        self.serving
+            .note(self.meta.node, index, &applied.changes, &state, was_in_sync);
         self.view_stale = true;
         self.changed_tick = self.ticks;
+        let own_group = state.node_group_of(self.meta.node).map(|group| group.id);
         for change in &applied.changes {
             match change {
                 ClusterChange::Joined(id) => {
@@ -321,9 +334,15 @@ impl ConsensusEngine {
                     // If this node has changed groups, mark its data as not ready, because the data still belongs to
                     // the previous group.
                     self.report.ready &= *id != self.meta.node;
-                    self.status_due = true;
+                    self.status_due |= *id == self.meta.node;
                 }
-                ClusterChange::Slots { .. } | ClusterChange::Promoted { .. } => self.status_due = true,
+                // The leader waits to hear from the previous owner, and the new owner waits for the leader.
+                ClusterChange::Slots { from, to, .. } => {
+                    self.status_due |= own_group.is_some() && [*from, *to].contains(&own_group);
+                }
+                ClusterChange::Promoted { node_group, .. } => {
+                    self.status_due |= own_group == Some(*node_group)
+                }
                 ClusterChange::FeatureLevel(level) => self.require_level(*level),
                 ClusterChange::Moved(id) => self.adopt_addresses(|node| node == id),
                 ClusterChange::Voters
@@ -392,7 +411,9 @@ impl ConsensusEngine {
         metadata.index = applied;
         metadata.term = term;
         metadata.set_conf_state(conf);
-        snapshot.set_data(codec::encode_state(&self.state).encode_to_vec().into());
+        let mut state = codec::encode_state(&self.state);
+        state.losses = self.serving.losses.iter().map(Loss::encode).collect();
+        snapshot.set_data(state.encode_to_vec().into());
         let keep_from = log.start_of_tail(applied, RETAINED_ENTRIES as usize, self.log_budget() / 2);
         let persist = Persist {
             snapshot: Some(wire::encode_snapshot(&snapshot)),

@@ -134,6 +134,10 @@ impl ConsensusEngine {
     /// authority that a recovery has ended.
     pub(super) fn admit_era(&mut self, era: u64, payload: &Payload) -> bool {
         self.newest_era = self.newest_era.max(era);
+        if era > self.state.era {
+            // The recovery may have applied entries that take this node's slots.
+            self.serving.shorten(u64::MAX);
+        }
         let raft = &mut self.raft.raft;
         if era > self.state.era && raft.state != StateRole::Follower {
             raft.become_follower(raft.term, INVALID_ID);

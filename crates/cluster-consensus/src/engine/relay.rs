@@ -24,18 +24,17 @@ use super::{ConsensusEngine, timing};
 use crate::codec::Malformed;
 use crate::proto::{self, envelope::Payload};
 
-/// How long a node waits for a direct reply from the leader before it uses a relay, in Raft ticks. This corresponds to two
-/// unanswered status messages, or more once the failover time has grown.
-const UNANSWERED_TICKS: u64 = 2 * timing::HEARTBEAT_TICKS as u64 + 1;
+/// How long a node waits for a direct reply from the leader before it uses a relay, in Raft ticks. The first repetition
+/// of a status is then relayed, unless the failover time has grown.
+const UNANSWERED_TICKS: u64 = timing::HEARTBEAT_TICKS as u64 - 1;
 /// Idle timeout of a relay route, in ticks. Each message that shows a need for the route restarts the timeout.
 const ROUTE_TTL_TICKS: u64 = 12;
 
 /// A node's relay routes.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    /// Time of the leader's last direct reply to a status message. Uses the `patient` clock, which never runs faster
-    /// than real time (see the `timing` module).
-    answered: u64,
+    /// Time of the first status since the leader's last direct reply, on the `patient` clock.
+    asked_at: Option<u64>,
     /// Maps a destination member to `(relay, time)`. `relay` is the member that forwards the messages. `time` is when
     /// the route was last needed, on the `patient` clock.
     routes: BTreeMap<RaftId, (RaftId, u64)>,
@@ -50,10 +49,15 @@ impl Relays {
     }
 
     /// Records that the leader replied to a status message from this node.
-    pub(super) fn note_answer(&mut self, now: u64) {
+    pub(super) fn note_answer(&mut self) {
         if !self.is_handling() {
-            self.answered = now;
+            self.asked_at = None;
         }
+    }
+
+    /// Returns `true` if the leader has not replied directly since this node's last status.
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.asked_at.is_some()
     }
 
     /// Removes idle relay routes.
@@ -121,7 +125,8 @@ impl ConsensusEngine {
 
     /// Asks another voter to forward this node's status message to the leader. Does nothing if the leader has answered
     /// recently.
-    pub(super) fn send_status_via_relay(&mut self, status: proto::Status) {
+    pub(super) fn send_status_via_relay(&mut self, status: &proto::Status) {
+        self.relays.asked_at.get_or_insert(self.clock.patient);
         if !self.lacks_direct_answer() {
             return;
         }
@@ -132,14 +137,17 @@ impl ConsensusEngine {
         if let Some(voter) = others.get(turn % others.len().max(1)) {
             let status = proto::Status {
                 pass_on: true,
-                ..status
+                ..status.clone()
             };
             self.send_directly(*voter, Payload::Status(status));
         }
     }
 
     fn lacks_direct_answer(&self) -> bool {
-        self.clock.patient.saturating_sub(self.relays.answered) >= UNANSWERED_TICKS * self.timing.raft_tick_ms
+        let limit_ms = UNANSWERED_TICKS * self.timing.raft_tick_ms;
+        self.relays
+            .asked_at
+            .is_some_and(|at| self.clock.patient >= at + limit_ms)
     }
 }
 

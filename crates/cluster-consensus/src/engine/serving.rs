@@ -1,117 +1,121 @@
-//! Decides whether this node may serve its slots. The node must be its node group's primary and hold a lease from the
-//! leader. In addition, each slot's previous owner must have stopped serving the slot.
+//! Decides whether this node may serve its slots (ADR 0019). The node must be its node group's primary, and hold a slot
+//! lease and a role lease. In addition, each slot's previous owner must have stopped serving the slot.
 //!
-//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. The previous owner
-//! stops serving when it applies the entry or when its lease expires.
-//!
-//! Every status reply (grant) from the leader carries a log index called the *safe index*. It confirms that the
-//! previous owners have stopped serving for all entries up to that index. Slots gained in later entries are *held*:
-//! their new owner does not serve them yet.
+//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. A loss is *open*
+//! until the leader knows that the previous owner has stopped serving. Until then, its slots are *held*: their new owner
+//! does not serve them. Each grant from the leader lists the held slots, and the *safe index*, up to which no loss is
+//! open.
 //!
 //! Must not know: which node is the leader, how the leader is elected.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_cluster_state::state::{ClusterChange, ClusterState};
 use holdfast_cluster_state::{NodeId, RaftId, SlotSet};
 
+use crate::codec::{self, Malformed};
+use crate::proto;
+
 /// A record of a Raft entry that took slots away from a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub index: u64,
-    /// The previous owner, or `None` if it is unknown because the entry arrived as part of a snapshot.
+    /// The previous owner, or `None` if it is unknown.
     pub old_owner: Option<RaftId>,
-    /// The new owner, if known. That node must not serve the slots until the previous owner has stopped serving them.
+    /// The new owner, if known. The leader tells it at once when the loss is closed.
     pub new_owner: Option<RaftId>,
+    /// The slots, as inclusive ranges.
+    slots: Vec<(u16, u16)>,
+    /// The in-sync replicas of the previous owner, each of which can revoke its role lease.
+    grantors: Vec<RaftId>,
+    /// If this node is one of them: the time at which its last grant expires, on the `patient` clock.
+    revoked_at: Option<u64>,
+}
+
+/// The leases that the leader has granted. All times are on the `eager` clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LeaderLeases {
+    /// The end of the slot lease.
+    pub slots_until: u64,
+    /// The end of the role lease that the leader has granted in place of the replicas.
+    pub role_until: u64,
 }
 
 /// The state that determines whether this node may serve.
 #[derive(Debug)]
 pub(crate) struct Serving {
-    lease_until: u64,
+    /// The epoch for which this node was granted leases, or 0.
     lease_epoch: u64,
+    leases: LeaderLeases,
+    /// The time until which no leader accepts a copy in place of this process, on the `eager` clock.
+    accepted_until: u64,
     pub safe_index: u64,
+    /// The held slots of this node, by the index of the entry that it gained them with.
     gains: Vec<(u64, SlotSet)>,
-    /// Unconfirmed slot transfers. As far as this node knows, the previous owners may still be serving these slots.
-    pub losses: VecDeque<Loss>,
+    /// The losses that are open as far as this node knows, oldest first.
+    pub losses: Vec<Loss>,
     /// For each node, the index of the last Raft entry that took slots away from it. Defaults to `base` for nodes that
     /// are not in the map.
     lost_at: BTreeMap<NodeId, u64>,
     base: u64,
 }
 
-/// Maximum number of tracked slot transfers. Beyond this, the oldest ones are merged into a single record.
-const MAX_LOSSES: usize = 10_000;
-
 impl Serving {
-    /// Creates the initial state, at startup or after restoring a Raft snapshot. The node serves no slots until the
-    /// leader has answered its status report.
-    pub(crate) fn new(state: &ClusterState) -> Self {
+    /// Creates the initial state. The node serves no slots until the leader has answered its status report.
+    pub(crate) fn new(state: &ClusterState, losses: Vec<Loss>, safe_index: u64) -> Self {
         let mut serving = Self {
-            lease_until: 0,
             lease_epoch: 0,
-            safe_index: 0,
+            leases: LeaderLeases::default(),
+            accepted_until: 0,
+            safe_index,
             gains: Vec::new(),
-            losses: VecDeque::new(),
+            losses: Vec::new(),
             lost_at: BTreeMap::new(),
             base: 0,
         };
-        serving.restored(state);
+        serving.restored(state, losses);
         serving
     }
 
-    /// Resets the tracking of slot transfers after a snapshot has replaced the state.
-    ///
-    /// A snapshot does not show which slots moved recently, so assume that all of them moved at the snapshot's index.
-    /// This node serves again once the leader confirms that all previous owners have stopped serving.
-    pub(crate) fn restored(&mut self, state: &ClusterState) {
-        let index = state.index;
-        self.base = index;
+    /// Continues from a snapshot, which lists the `losses` that were open when it was taken. A snapshot does not show
+    /// which slots this node has gained recently, so all are held until the leader's next grant.
+    pub(crate) fn restored(&mut self, state: &ClusterState, losses: Vec<Loss>) {
+        self.base = state.index;
         self.lost_at.clear();
-        self.losses.clear();
+        self.losses = losses;
+        self.losses.retain(|loss| loss.index > self.safe_index);
         self.gains.clear();
-        if index > self.safe_index {
-            self.losses.push_back(Loss {
-                index,
-                old_owner: None,
-                new_owner: None,
-            });
-            self.gains.push((index, SlotSet::all()));
-        }
+        self.gained(state.index, SlotSet::all());
     }
 
     /// Records which nodes lost or gained slots when the Raft entry at `index` was applied. `state` already includes
-    /// that entry. Returns `true` if this node gained slots, but must wait before serving them.
+    /// that entry. For a failover, `was_in_sync` is the group's in-sync set before the entry.
     pub(crate) fn note(
         &mut self,
         me: NodeId,
         index: u64,
         changes: &[ClusterChange],
         state: &ClusterState,
-    ) -> bool {
-        let mut held = false;
+        was_in_sync: &BTreeSet<NodeId>,
+    ) {
+        let member = |id: NodeId| state.nodes.get(&id).map(|node| node.raft_id);
+        let nobody = BTreeSet::new();
         for change in changes {
-            match change {
+            // `from` is `None` if the slots had no owner. Otherwise it has the owner, if known, and its in-sync set.
+            let (slots, from, new_owner) = match change {
                 ClusterChange::Slots { slots, from, to } => {
-                    let old_owner = from
-                        .and_then(|id| state.node_groups.get(&id))
-                        .map(|node_group| node_group.primary);
-                    let new_owner = to
-                        .and_then(|id| state.node_groups.get(&id))
-                        .map(|node_group| node_group.primary);
-                    if from.is_some() {
-                        self.lost(index, old_owner, new_owner, state);
-                    }
-                    if new_owner == Some(me) {
-                        held |= self.gained(index, slots.clone());
-                    }
+                    let from = from.map(|id| match state.node_groups.get(&id) {
+                        Some(group) => (Some(group.primary), &group.in_sync),
+                        None => (None, &nobody),
+                    });
+                    let to = to.and_then(|id| state.node_groups.get(&id));
+                    (slots.clone(), from, to.map(|group| group.primary))
                 }
-                ClusterChange::Promoted { node_group, from, to } => {
-                    self.lost(index, Some(*from), Some(*to), state);
-                    if *to == me {
-                        held |= self.gained(index, state.slots_of(*node_group));
-                    }
-                }
+                ClusterChange::Promoted { node_group, from, to } => (
+                    state.slots_of(*node_group),
+                    Some((Some(*from), was_in_sync)),
+                    Some(*to),
+                ),
                 ClusterChange::Joined(_)
                 | ClusterChange::Left(..)
                 | ClusterChange::Moved(_)
@@ -128,82 +132,119 @@ impl Serving {
                 | ClusterChange::Definitions
                 | ClusterChange::FeatureLevel(_)
                 | ClusterChange::Intent
-                | ClusterChange::Former => {}
+                | ClusterChange::Former => continue,
+            };
+            if let Some((old_owner, in_sync)) = from {
+                self.lost_at.extend(old_owner.map(|id| (id, index)));
+                if index > self.safe_index {
+                    self.losses.push(Loss {
+                        index,
+                        old_owner: old_owner.and_then(member),
+                        new_owner: new_owner.and_then(member),
+                        slots: slots.ranges(),
+                        grantors: in_sync.iter().copied().filter_map(member).collect(),
+                        revoked_at: None,
+                    });
+                }
+            }
+            if new_owner == Some(me) {
+                self.gained(index, slots);
             }
         }
-        held
     }
 
-    /// Records newly gained slots. Returns `true` if this node must not serve them yet. It must wait until the leader
-    /// confirms that the previous owner has stopped serving them.
-    fn gained(&mut self, index: u64, slots: SlotSet) -> bool {
-        let held = index > self.safe_index;
-        if held {
+    fn gained(&mut self, index: u64, slots: SlotSet) {
+        if index > self.safe_index {
             self.gains.push((index, slots));
         }
-        held
     }
 
-    fn lost(
-        &mut self,
-        index: u64,
-        old_owner: Option<NodeId>,
-        new_owner: Option<NodeId>,
-        state: &ClusterState,
-    ) {
-        if let Some(old_owner) = old_owner {
-            self.lost_at.insert(old_owner, index);
-        }
-        let member = |id: NodeId| state.nodes.get(&id).map(|node| node.raft_id);
-        let loss = Loss {
-            index,
-            old_owner: old_owner.and_then(member),
-            new_owner: new_owner.and_then(member),
-        };
-        if loss.index <= self.safe_index {
-            return;
-        }
-        self.losses.push_back(loss);
-        if self.losses.len() > MAX_LOSSES {
-            self.losses.pop_front();
-            if let Some(oldest) = self.losses.front_mut() {
-                oldest.old_owner = None;
-            }
-        }
-    }
-
-    /// Returns the Raft log index that `node` must apply before it may serve. With an older state, the node could serve
-    /// slots that it no longer owns.
+    /// Returns the Raft log index that `node` must apply before it gets a lease. With an older state, the node could
+    /// serve slots that it no longer owns.
     pub(crate) fn required_index(&self, node: NodeId) -> u64 {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }
 
-    /// Records the leader's confirmation that slot transfers up to the log index `index` are complete: the previous
-    /// owners have stopped serving. Returns `true` if this node may now serve more slots.
-    pub(crate) fn safe_up_to(&mut self, index: u64) -> bool {
-        if index <= self.safe_index {
-            return false;
+    /// Records for each new loss in which `me` is a grantor that its grants have expired by `granted_until`.
+    pub(crate) fn revoke(&mut self, me: RaftId, granted_until: u64) {
+        for loss in self.losses.iter_mut().filter(|loss| loss.grantors.contains(&me)) {
+            loss.revoked_at.get_or_insert(granted_until);
         }
-        self.safe_index = index;
-        self.losses.retain(|loss| loss.index > index);
-        let before = self.gains.len();
-        self.gains.retain(|(gained, _)| *gained > index);
-        before != self.gains.len()
     }
 
-    /// Records a lease from the leader. The lease lets this node serve as the primary for `epoch`, and expires at time
-    /// `until`.
-    pub(crate) fn granted(&mut self, until: u64, epoch: u64) {
-        if epoch != self.lease_epoch {
-            self.lease_epoch = epoch;
-            self.lease_until = until;
-        }
-        self.lease_until = self.lease_until.max(until);
+    /// Returns the open losses whose previous owner has no role lease from this node at `now`, and will get none. The
+    /// newest come first.
+    pub(crate) fn revoked(&self, now: u64) -> impl Iterator<Item = proto::Revoked> {
+        self.losses.iter().rev().filter_map(move |loss| {
+            let (primary, index) = (loss.old_owner?, loss.index);
+            (loss.revoked_at? <= now).then_some(proto::Revoked { primary, index })
+        })
     }
 
-    /// Gives up the lease, and forgets that this node has held one.
+    /// Returns `true` if this node has held slots.
+    pub(crate) fn has_gains(&self) -> bool {
+        !self.gains.is_empty()
+    }
+
+    /// Returns `true` if this node has held slots, or can help the leader to close a loss.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        self.has_gains() || self.losses.iter().any(|loss| loss.revoked_at.is_some())
+    }
+
+    /// Returns the slots of all open losses.
+    pub(crate) fn open_slots(&self) -> SlotSet {
+        let ranges = self.losses.iter().flat_map(|loss| loss.slots.iter().copied());
+        SlotSet::from_ranges(ranges).expect("the ranges come from slot sets")
+    }
+
+    /// Records the leader's word that no loss up to `safe_index` is open, and that the open losses up to `applied` have
+    /// only the slots `open`. Returns `true` if this node may now serve more slots.
+    pub(crate) fn release(&mut self, safe_index: u64, applied: u64, open: &SlotSet) -> bool {
+        self.safe_index = self.safe_index.max(safe_index);
+        let safe_index = self.safe_index;
+        self.losses.retain(|loss| loss.index > safe_index);
+        let mut has_released = false;
+        self.gains.retain_mut(|(index, slots)| {
+            let before = slots.len();
+            if *index <= safe_index {
+                *slots = SlotSet::new();
+            } else if *index <= applied {
+                *slots = open.iter().filter(|slot| slots.contains(*slot)).collect();
+            }
+            has_released |= slots.len() < before;
+            !slots.is_empty()
+        });
+        has_released
+    }
+
+    /// Records that a leader has accepted this process until `until`.
+    pub(crate) fn accepted(&mut self, until: u64) {
+        self.accepted_until = self.accepted_until.max(until);
+    }
+
+    /// Returns the time until which no leader accepts a copy in place of this process.
+    pub(crate) fn accepted_until(&self) -> u64 {
+        self.accepted_until
+    }
+
+    /// Records leases from the leader, which let this node serve as the primary for `epoch`.
+    pub(crate) fn granted(&mut self, leases: LeaderLeases, epoch: u64) {
+        if std::mem::replace(&mut self.lease_epoch, epoch) != epoch {
+            self.leases = LeaderLeases::default();
+        }
+        self.leases.slots_until = self.leases.slots_until.max(leases.slots_until);
+        self.leases.role_until = self.leases.role_until.max(leases.role_until);
+    }
+
+    /// Ends the slot lease and the acceptance of this process `by_ms` earlier.
+    pub(crate) fn shorten(&mut self, by_ms: u64) {
+        self.leases.slots_until = self.leases.slots_until.saturating_sub(by_ms);
+        self.accepted_until = self.accepted_until.saturating_sub(by_ms);
+    }
+
+    /// Gives up the leases, and forgets that this node has held them.
     pub(crate) fn drop_lease(&mut self) {
-        (self.lease_until, self.lease_epoch) = (0, 0);
+        (self.leases, self.lease_epoch, self.accepted_until) = (LeaderLeases::default(), 0, 0);
     }
 
     /// Returns `true` if this node has held a primary's lease for `epoch` since it started.
@@ -223,15 +264,39 @@ impl Serving {
         self.gains.iter().any(|(_, slots)| slots.contains(slot))
     }
 
-    /// Returns the time at which this node's lease expires. Returns 0 if `state` does not list the node as a primary.
-    /// Also returns 0 if the lease was granted for a different epoch of the node group.
-    pub(crate) fn lease_until(&self, me: NodeId, state: &ClusterState) -> u64 {
+    /// Returns this node's leases from the leader. There are none if `state` does not list the node as a primary, or if
+    /// they were granted for a different epoch of the node group.
+    pub(crate) fn leases(&self, me: NodeId, state: &ClusterState) -> LeaderLeases {
         match state.node_group_of(me) {
             Some(node_group) if node_group.primary == me && node_group.epoch == self.lease_epoch => {
-                self.lease_until
+                self.leases
             }
-            Some(_) | None => 0,
+            Some(_) | None => LeaderLeases::default(),
         }
+    }
+}
+
+impl Loss {
+    /// Encodes the loss for a snapshot.
+    pub(crate) fn encode(&self) -> proto::state::Loss {
+        let bounds = self.slots.iter().flat_map(|(first, last)| [*first, *last]);
+        proto::state::Loss {
+            index: self.index,
+            old_owner: self.old_owner.unwrap_or(0),
+            slots: bounds.map(u32::from).collect(),
+            grantors: self.grantors.clone(),
+        }
+    }
+
+    pub(crate) fn decode(message: &proto::state::Loss) -> Result<Self, Malformed> {
+        Ok(Self {
+            index: message.index,
+            old_owner: (message.old_owner != 0).then_some(message.old_owner),
+            new_owner: None,
+            slots: codec::decode_slots(&message.slots)?.ranges(),
+            grantors: message.grantors.clone(),
+            revoked_at: None,
+        })
     }
 }
 
@@ -247,24 +312,36 @@ mod tests {
 
     #[test]
     fn snapshot_blocks_slots_only_until_it_is_safe() {
-        let mut serving = Serving::new(&at(10));
+        let mut serving = Serving::new(&at(10), Vec::new(), 0);
         assert!(serving.holds(7));
-        assert!(serving.safe_up_to(10), "the leader has told");
+        assert!(serving.release(10, 10, &SlotSet::new()));
         assert!(!serving.holds(7));
-        serving.safe_up_to(30);
-        serving.restored(&at(20));
+        serving.release(30, 30, &SlotSet::new());
+        serving.restored(&at(20), Vec::new());
         assert!(!serving.holds(7), "it was told already, and is not told again");
-        serving.restored(&at(40));
+        serving.restored(&at(40), Vec::new());
         assert!(serving.holds(7));
+    }
+
+    #[test]
+    fn an_open_loss_holds_only_its_own_slots() {
+        let mut serving = Serving::new(&at(10), Vec::new(), 0);
+        let open = SlotSet::from_iter([7]);
+        assert!(
+            !serving.release(4, 9, &open),
+            "the leader does not know the gain yet"
+        );
+        assert!(serving.release(4, 10, &open));
+        assert_eq!(serving.held(), open);
     }
 
     #[test]
     fn serving_requires_the_snapshot_index() {
         let state = at(20);
         let node = *state.nodes.keys().next().expect("the founder");
-        let mut serving = Serving::new(&at(10));
+        let mut serving = Serving::new(&at(10), Vec::new(), 0);
         assert_eq!(serving.required_index(node), 10);
-        serving.restored(&state);
+        serving.restored(&state, Vec::new());
         assert_eq!(serving.required_index(node), 20);
     }
 }

@@ -10,6 +10,7 @@ use holdfast_cluster_state::{NodeId, RaftId, SlotSet};
 use raft::RawNode;
 
 use super::log::Log;
+use super::serving::Loss;
 use super::{NodeMetadata, timing, wire};
 use crate::codec::{self, Malformed};
 use crate::proto;
@@ -65,7 +66,7 @@ pub(super) fn restore(restored: &Restored, meta: &NodeMetadata) -> Result<(Log, 
         ));
     };
     let snapshot = wire::decode_snapshot(snapshot)?;
-    let mut state = decode_snapshot_state(&snapshot.data)?;
+    let (mut state, _) = decode_snapshot_state(&snapshot.data)?;
     state.index = snapshot.get_metadata().index;
     let mut log = Log::new(snapshot, hard_state);
     let entries: Vec<_> = restored
@@ -89,9 +90,19 @@ pub(super) fn restore(restored: &Restored, meta: &NodeMetadata) -> Result<(Log, 
     Ok((log, state))
 }
 
-pub(super) fn decode_snapshot_state(data: &[u8]) -> Result<ClusterState, Malformed> {
+/// Returns the state in a snapshot, and the losses that were open when the snapshot was taken.
+pub(super) fn decode_snapshot_state(data: &[u8]) -> Result<(ClusterState, Vec<Loss>), Malformed> {
     let message = <proto::State as prost::Message>::decode(data).map_err(|_| Malformed("snapshot"))?;
-    codec::decode_state(&message)
+    let losses = message.losses.iter().map(Loss::decode);
+    Ok((codec::decode_state(&message)?, losses.collect::<Result<_, _>>()?))
+}
+
+/// Returns the losses that were open when the log's snapshot was taken.
+pub(super) fn losses_in(log: &Log) -> Result<Vec<Loss>, Malformed> {
+    match log.snapshot.data.is_empty() {
+        true => Ok(Vec::new()),
+        false => decode_snapshot_state(&log.snapshot.data).map(|(_, losses)| losses),
+    }
 }
 
 pub(super) fn raft_node(meta: &NodeMetadata, log: Log, applied: u64) -> RawNode<Log> {

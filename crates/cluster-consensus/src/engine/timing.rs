@@ -5,21 +5,23 @@
 
 use holdfast_cluster_state::MIN_FAILOVER_MS;
 
-/// Interval between leader heartbeats, in ticks. Nodes send their status messages at the same interval.
-pub(crate) const HEARTBEAT_TICKS: usize = 2;
+/// Interval between the heartbeats of the leader and of primaries, in ticks.
+pub(crate) const HEARTBEAT_TICKS: usize = 4;
 /// Election timeout, in ticks. A voter that has not heard from the leader for this long may vote for a new leader. A
 /// leader that has not heard from a majority for this long steps down.
-pub(crate) const ELECTION_TICKS: usize = 10;
+pub(crate) const ELECTION_TICKS: usize = 14;
 /// Range of the random jitter added to the election timeout, in ticks.
-pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
+pub(crate) const ELECTION_JITTER_TICKS: usize = 7;
 /// The leader sends only one in this many heartbeats to a learner (a node that does not vote). The learner needs no
 /// more, because it also gets the leader's replies to its status messages.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
+/// A node that no member of its group misses counts as dead after this many status intervals without a status.
+const DEAD_STATUS_INTERVALS: u64 = 3;
 
 /// Timing parameters, in milliseconds. The diagram shows how long a failover takes.
 ///
 /// ```text
-/// primary dies      |---- lease expires ----| proposal, commit | writable           0.5 failover_ms
+/// primary dies      |-- role lease expires -| proposal, commit | writable           0.5 failover_ms
 /// leader dies too   |-- election --|-- remaining lease time --| commit | writable   up to 0.9 failover_ms
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,20 +32,20 @@ pub struct Timing {
     pub failover_ms: u64,
     /// Interval at which Raft is ticked. Election timeouts are multiples of it.
     pub raft_tick_ms: u64,
-    /// Length of a primary's lease. The primary requests a lease by sending a status message to the leader. The lease
-    /// starts when that message is sent.
+    /// Interval between the status messages of a node that has nothing to report.
+    pub status_ms: u64,
+    /// Length of a role lease. It starts when the primary sends its request.
     pub lease_ms: u64,
     /// Length of the period in which the leader may grant leases. If the leader sends a message at time T and a
     /// majority acknowledges it, the leader may grant leases until T + `leader_lease_ms`.
     pub leader_lease_ms: u64,
-    /// How long the leader waits before treating a lease as expired. This is the lease length plus two margins:
-    ///
-    /// - 10%, because the lease holder's clock may run slower.
-    /// - One tick, because a forward jump of the leader's clock can shorten the wait by one tick.
+    /// How long a grantor waits before treating a role lease as expired.
     pub lease_over_ms: u64,
-    /// How long the leases granted by a leader can stay valid, counted from the last message of that leader that
+    /// How long the role leases granted by a leader can stay valid, counted from the last message of that leader that
     /// reached a majority of the voters.
     pub fence_ms: u64,
+    /// A node that sends no status for this long counts as dead, even if no member of its group misses it.
+    pub dead_ms: u64,
     /// A voter that sends no message for this long is replaced.
     pub replace_voter_ms: u64,
     /// Timeout after which an unacknowledged snapshot is resent.
@@ -59,16 +61,18 @@ impl Timing {
     pub fn new(failover_ms: u64) -> Self {
         let whole = failover_ms.max(MIN_FAILOVER_MS);
         let lease_ms = whole * 9 / 20;
-        let leader_lease_ms = whole / 5;
+        let leader_lease_ms = whole * 3 / 10;
         let lease_over_ms = lease_ms * 11 / 10 + whole / 40;
         Self {
             tick_ms: whole / 40,
             failover_ms: whole,
             raft_tick_ms: whole / 40,
+            status_ms: whole,
             lease_ms,
             leader_lease_ms,
             lease_over_ms,
             fence_ms: lease_over_ms + leader_lease_ms,
+            dead_ms: whole * DEAD_STATUS_INTERVALS,
             replace_voter_ms: whole * 5,
             snapshot_ms: whole * 5,
             stuck_ms: whole,
@@ -76,12 +80,21 @@ impl Timing {
         }
     }
 
-    /// Returns the parameters for another failover time. The engine is still ticked at the same interval.
+    /// Returns the parameters for another failover time. Ticks and status messages keep their intervals.
     pub(crate) fn stretched(&self, failover_ms: u64) -> Self {
         Self {
             tick_ms: self.tick_ms,
+            status_ms: self.status_ms,
             ..Self::new(failover_ms)
         }
+    }
+
+    /// Returns how long a grantor waits for a lease of `lease_ms` to expire. There are two margins:
+    ///
+    /// - 10%, because the lease holder's clock may run slower.
+    /// - One tick, because a forward jump of the grantor's clock can shorten the wait by one tick.
+    pub(crate) fn with_margin(&self, lease_ms: u64) -> u64 {
+        lease_ms.saturating_add(lease_ms / 10 + self.tick_ms)
     }
 }
 
@@ -169,7 +182,7 @@ mod tests {
             let t = Timing::new(failover_ms);
             let heartbeat = t.tick_ms * HEARTBEAT_TICKS as u64;
             assert!(
-                heartbeat * 3 < t.leader_lease_ms,
+                heartbeat * 2 < t.leader_lease_ms,
                 "a leader keeps its lease when a heartbeat is lost"
             );
             assert!(

@@ -10,9 +10,7 @@ use std::time::Duration;
 use holdfast_base_notify::Notifier;
 use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_cluster_state::election::Verdict;
-use holdfast_cluster_state::state::{
-    Applied, ClusterChange, ClusterEntry, Endpoint, FailoverKind, FailoverProfile,
-};
+use holdfast_cluster_state::state::{Applied, ClusterChange, ClusterEntry, Endpoint, FailoverKind, View};
 use holdfast_cluster_state::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
@@ -20,8 +18,8 @@ use tokio::time::MissedTickBehavior;
 use super::bus;
 use super::handle::{DriverShared, MeetError};
 use crate::engine::{
-    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, DataPlaneReport,
-    NO_ANSWER, Persist, ProposeError, Token,
+    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, NO_ANSWER, Persist,
+    ProposeError, Token,
 };
 use crate::proto;
 
@@ -32,9 +30,6 @@ pub(super) enum DriverCommand {
     Recover(oneshot::Sender<Result<Applied, ProposeError>>),
     Meet(BusAddress, oneshot::Sender<Result<(), MeetError>>),
     Reset(Option<NodeId>, NodeGroupId, oneshot::Sender<()>),
-    Report(DataPlaneReport),
-    Profile(FailoverProfile),
-    Stalled(bool),
     Endpoint(Endpoint),
     Limits(ConsensusLimits),
     ManualFailover(u64, u64, bool),
@@ -110,6 +105,7 @@ impl Driver {
                 _ = &mut stop => return,
                 _ = ticks.tick() => {
                     self.publish_status();
+                    self.take_reports(bus);
                     ConsensusInput::Tick
                 }
                 number = self.written.recv() => match number {
@@ -121,18 +117,34 @@ impl Driver {
                     None => return,
                 },
             };
-            let output = self.engine.step(monotonic_ms(), input);
-            let has_news =
-                output.view.is_some() || output.lease_until_ms.is_some() || !output.events.is_empty();
-            self.perform(bus, output);
-            let is_behind = self.engine.is_behind();
-            if self.shared.is_behind.swap(is_behind, Ordering::Relaxed) != is_behind || has_news {
-                self.changed.notify();
-            }
+            self.step(bus, input);
             if let Some(answer) = self.resetting.take() {
                 let _ = answer.send(());
             }
         }
+    }
+
+    fn step(&mut self, bus: &mut bus::BusSender, input: ConsensusInput) {
+        let output = self.engine.step(monotonic_ms(), input);
+        let has_news = output.view.is_some() || output.leases.is_some() || !output.events.is_empty();
+        self.perform(bus, output);
+        let is_behind = self.engine.is_behind();
+        if self.shared.is_behind.swap(is_behind, Ordering::Relaxed) != is_behind || has_news {
+            self.changed.notify();
+        }
+    }
+
+    fn take_reports(&mut self, bus: &mut bus::BusSender) {
+        let reports = std::mem::take(&mut *self.shared.reports.lock());
+        let inputs = [
+            reports.profile.map(ConsensusInput::Profile),
+            reports.is_stalled.map(ConsensusInput::Stalled),
+            reports.data.map(ConsensusInput::Report),
+        ];
+        inputs
+            .into_iter()
+            .flatten()
+            .for_each(|input| self.step(bus, input));
     }
 
     fn publish_status(&self) {
@@ -169,9 +181,6 @@ impl Driver {
                 self.resetting = Some(answer);
                 ConsensusInput::Reset { node, node_group }
             }
-            DriverCommand::Report(report) => ConsensusInput::Report(report),
-            DriverCommand::Profile(profile) => ConsensusInput::Profile(profile),
-            DriverCommand::Stalled(is_stalled) => ConsensusInput::Stalled(is_stalled),
             DriverCommand::Endpoint(endpoint) => ConsensusInput::Endpoint(endpoint),
             DriverCommand::ManualFailover(epoch, offset, is_indexing) => ConsensusInput::ManualFailover {
                 epoch,
@@ -199,20 +208,32 @@ impl Driver {
             // Ignore the error. Sending fails only if the log thread has exited, and in that case the driver stops too.
             let _ = self.writer.send(persist);
         }
-        if let Some(until) = output.lease_until_ms {
+        let ends = output.leases.into_iter().flat_map(|leases| {
+            [
+                (&self.shared.lease_until, leases.both_until_ms),
+                (&self.shared.slot_lease_until, leases.slots_until_ms),
+            ]
+        });
+        for (end, until) in ends.clone() {
             // The lease and the view are published separately, so a thread may see one of them updated but not the
             // other. The shorter lease must apply in between. Therefore store a shortened lease before the view, and an
             // extended lease after it.
-            self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
+            end.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {
             *self.shared.node.lock() = view.me;
             // A reader of the new view must know whether a removal has caused it.
             self.shared.status.lock().was_removed = self.engine.status().was_removed;
+            // A report that is waiting may describe the data of this node's previous group.
+            self.shared
+                .reports
+                .lock()
+                .data
+                .take_if(|_| has_new_group(&self.shared.view.get(), &view));
             self.shared.view.set(view);
         }
-        if let Some(until) = output.lease_until_ms {
-            self.shared.lease_until.store(until, Ordering::SeqCst);
+        for (end, until) in ends {
+            end.store(until, Ordering::SeqCst);
         }
         for message in output.messages {
             bus.send(message);
@@ -293,6 +314,10 @@ impl Driver {
                     );
                 }
             }
+            ConsensusEvent::AwaitingSlotLease => tracing::warn!(
+                "Some slots are not served yet, because their previous owner does not answer and may still serve \
+                 them. Waiting until its slot lease has expired, which takes about cluster-node-timeout"
+            ),
             ConsensusEvent::Election { primary, verdict } => log_verdict(*primary, *verdict),
             ConsensusEvent::FailoverTime(ms) => {
                 if self
@@ -355,10 +380,15 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.shared.lease_until.store(0, Ordering::SeqCst);
+        self.shared.slot_lease_until.store(0, Ordering::SeqCst);
         for (_, answer) in self.waiting.drain() {
             let _ = answer.send(Err(ProposeError::Unknown));
         }
     }
+}
+
+fn has_new_group(before: &View, now: &View) -> bool {
+    before.my_node_group().map(|group| group.id) != now.my_node_group().map(|group| group.id)
 }
 
 /// Logs the leader's verdict for a node group whose primary does not serve.

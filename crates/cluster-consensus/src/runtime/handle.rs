@@ -21,7 +21,12 @@ use crate::engine::{ConsensusLimits, ConsensusStatus, DataPlaneReport, ProposeEr
 /// State that the driver shares with other threads.
 pub(super) struct DriverShared {
     pub view: Arc<ViewCell>,
+    /// The time until which this node has both leases, from `monotonic_ms`.
     pub lease_until: AtomicU64,
+    /// The end of the slot lease, from `monotonic_ms`.
+    pub slot_lease_until: AtomicU64,
+    /// The server's latest reports, until the driver takes them.
+    pub reports: Mutex<Reports>,
     /// Time of the last contact with a leader, from `monotonic_ms`. 0 if there was none, or if the view can no longer
     /// follow the leader.
     pub contact_at: AtomicU64,
@@ -33,6 +38,14 @@ pub(super) struct DriverShared {
     pub node: Mutex<NodeId>,
     pub peers: Arc<Peers>,
     pub notices: super::notices::Notices,
+}
+
+/// What the server reports many times a second. The driver reads it at its next tick, which saves a wakeup.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    pub data: Option<DataPlaneReport>,
+    pub profile: Option<FailoverProfile>,
+    pub is_stalled: Option<bool>,
 }
 
 /// The reason a meet request failed.
@@ -111,11 +124,17 @@ impl ClusterHandle {
         &self.shared.view
     }
 
-    /// Returns `true` if this node holds a valid lease as a primary. Use
+    /// Returns `true` if this node holds both leases of a primary. Use
     /// [`holdfast_cluster_state::state::View::may_serve`] to check which slots the lease covers.
     #[inline]
     pub fn is_lease_valid(&self) -> bool {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()
+    }
+
+    /// Returns `true` if this node holds the slot lease of a primary. Only an in-sync replica can then have replaced it.
+    #[inline]
+    pub fn has_slot_lease(&self) -> bool {
+        self.shared.slot_lease_until.load(Ordering::SeqCst) > monotonic_ms()
     }
 
     /// Returns the time since the last contact with a leader, in milliseconds. Returns `u64::MAX` if there was none, or
@@ -190,18 +209,17 @@ impl ClusterHandle {
     /// Reports this node's replication offset and readiness. Call this several times per `failover_ms`. Also call it as
     /// soon as the node starts or stops having a complete data set.
     pub fn report(&self, report: DataPlaneReport) {
-        // It is safe to drop this report if the queue is full, because the next report supersedes it.
-        let _ = self.inputs.try_send(DriverCommand::Report(report));
+        self.shared.reports.lock().data = Some(report);
     }
 
-    /// Reports this node's settings that decide failovers. The request may be dropped, so repeat it.
+    /// Reports this node's settings that decide failovers.
     pub fn set_profile(&self, profile: FailoverProfile) {
-        let _ = self.inputs.try_send(DriverCommand::Profile(profile));
+        self.shared.reports.lock().profile = Some(profile);
     }
 
-    /// Reports whether this node is unable to answer clients. The request may be dropped, so repeat it.
+    /// Reports whether this node is unable to answer clients.
     pub fn set_stalled(&self, is_stalled: bool) {
-        let _ = self.inputs.try_send(DriverCommand::Stalled(is_stalled));
+        self.shared.reports.lock().is_stalled = Some(is_stalled);
     }
 
     /// Updates this node's addresses.

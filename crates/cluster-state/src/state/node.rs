@@ -97,6 +97,8 @@ pub struct FailoverProfile {
     pub wait_ms: u64,
     /// The memory that the node may use, in bytes. `u64::MAX` if it is not known yet, or if values can move to disk.
     pub memory_limit_bytes: u64,
+    /// How long the node may serve as a primary after it has asked a leader for its slot lease, in ms.
+    pub slot_lease_ms: u64,
 }
 
 impl Default for FailoverProfile {
@@ -107,6 +109,7 @@ impl Default for FailoverProfile {
             declines_promotion: false,
             wait_ms: 15_000,
             memory_limit_bytes: u64::MAX,
+            slot_lease_ms: 16_000,
         }
     }
 }

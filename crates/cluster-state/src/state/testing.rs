@@ -175,7 +175,8 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
                 needs_replica: flags[0],
                 declines_promotion: flags[1],
                 wait_ms,
-                memory_limit_bytes: wait_ms + 1
+                memory_limit_bytes: wait_ms + 1,
+                slot_lease_ms: wait_ms
             }
         }),
         (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, incarnation)| ClusterEntry::Failover {

@@ -48,11 +48,14 @@ pub fn mark_admitted(w: &mut Worker) {
     }
 }
 
-/// Returns an error reply if this primary's lease expired while the command ran. Without a lease, another node may
-/// already have taken over the slot. The keys must still be locked.
+/// Returns an error reply if this primary's slot lease expired while the command ran, because any node may then have
+/// taken over the slot. The keys must still be locked.
+///
+/// A role lease that expires meanwhile is harmless. A read takes effect at the time of its admission, and the reply to a
+/// write waits for the in-sync replicas, which are the only nodes that can have taken over.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
-    if router.holds_lease() {
+    if !router.reader.seen().is_primary() || router.routing.plane().has_slot_lease() {
         return None;
     }
     if writes {

@@ -55,7 +55,7 @@ impl Router {
     /// Returns `true` if this node's lease is still valid or the node is a replica, which needs no lease. The role is
     /// taken from the view that the last routing decision used.
     #[inline]
-    pub(crate) fn holds_lease(&self) -> bool {
+    fn holds_lease(&self) -> bool {
         !self.reader.seen().is_primary() || self.routing.plane().is_lease_valid()
     }
 }
