@@ -13,6 +13,7 @@ mod promotion;
 mod pubsub;
 mod redis_cli_fix;
 mod reshard;
+mod rights;
 mod shape;
 mod single_node;
 mod takeover;

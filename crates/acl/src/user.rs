@@ -173,6 +173,13 @@ impl User {
         self.enabled && self.no_password
     }
 
+    /// Returns `true` if every login that `other` accepts is valid for this user too.
+    pub fn accepts_logins_of(&self, other: &Self) -> bool {
+        let has_passwords =
+            || !other.no_password && other.passwords.iter().all(|hash| self.passwords.contains(hash));
+        !other.enabled || (self.enabled && (self.no_password || has_passwords()))
+    }
+
     /// Takes the passwords and the flags `on` and `nopass` from `other`. The permissions do not change.
     pub fn copy_login(&mut self, other: &Self) {
         (self.enabled, self.no_password) = (other.enabled, other.no_password);

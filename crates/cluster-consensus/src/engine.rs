@@ -31,6 +31,7 @@ mod meta;
 mod pace;
 mod proposals;
 mod ready;
+mod recency;
 mod recovery;
 mod relay;
 mod role_lease;
@@ -124,6 +125,7 @@ pub struct ConsensusEngine {
     agreed: u64,
     /// The log index that all live members have applied, according to the leader.
     applied_by_all: u64,
+    recency: recency::Recency,
     /// The tick of the last change of the state or of this node's leadership.
     changed_tick: u64,
     /// The highest era that another member has reported. See the `recovery` module.
@@ -268,6 +270,7 @@ impl ConsensusEngine {
             relays: Relays::default(),
             agreed: 0,
             applied_by_all: 0,
+            recency: recency::Recency::default(),
             changed_tick: 0,
             newest_era: 0,
             census: None,
@@ -688,6 +691,10 @@ impl ConsensusEngine {
             is_confirmed: self.identity.is_confirmed && !self.has_copied_log() && self.halted.is_none(),
             is_stale: self.committed_index() > self.state.index && self.stuck(self.timing.stuck_ms),
             halted: self.halted.clone(),
+            complete_as_of_ms: self
+                .recency
+                .complete_as_of(self.state.index)
+                .map(|at| self.clock.raw_at(at)),
         }
     }
 

@@ -6,11 +6,13 @@
 //!
 //! ```text
 //! users      accounts, their connections      functions   the set of libraries      settings   directives
+//! rights     when a change of the users is in effect on all nodes
 //! ```
 //!
 //! Must not know: how nodes agree, client replies.
 
 pub mod functions;
+pub mod rights;
 pub(crate) mod settings;
 mod sync;
 mod users;

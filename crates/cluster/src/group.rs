@@ -1,7 +1,7 @@
 //! The cluster control plane, implemented by the Raft group of `holdfast_cluster_consensus`. Must not know: clients,
 //! commands, data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -25,6 +25,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::routing::ControlPlane;
 use holdfast_engine::routing::{endpoint, failover_time};
 use holdfast_engine::wait::WaitReason;
+use parking_lot::Mutex;
 use rand::RngExt;
 use rustls::{ClientConfig, ServerConfig};
 
@@ -43,6 +44,8 @@ pub struct RaftControlPlane {
     handle: Arc<ClusterHandle>,
     feature_level: u32,
     started: Instant,
+    /// The nodes that the leader considers dead, and when this node learned of that.
+    failed_since: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl RaftControlPlane {
@@ -76,6 +79,16 @@ impl RaftControlPlane {
             0 => NEWEST_FEATURE_LEVEL,
             level => level.min(NEWEST_FEATURE_LEVEL),
         };
+        let failed_since = Arc::<Mutex<BTreeMap<NodeId, Instant>>>::default();
+        let failures = Arc::clone(&failed_since);
+        let on_event = move |event: &ConsensusEvent| {
+            if let ConsensusEvent::Down(nodes) = event {
+                let mut failures = failures.lock();
+                let since = |node: &NodeId| (*node, failures.get(node).copied().unwrap_or_else(Instant::now));
+                *failures = nodes.iter().map(since).collect();
+            }
+            on_event(event);
+        };
         let options = RuntimeOptions {
             engine: engine::ConsensusConfig {
                 endpoint,
@@ -104,6 +117,7 @@ impl RaftControlPlane {
             handle: Arc::new(handle),
             feature_level,
             started: Instant::now(),
+            failed_since,
         })
     }
 
@@ -290,9 +304,11 @@ impl ClusterControl for RaftControlPlane {
                 .readable
                 .unwrap_or_else(|| node_group.in_sync.contains(&node))
         };
+        let failed_since = self.failed_since.lock().get(&node).copied().filter(|_| peer.down);
         PeerStatus {
             last_contact_ms: leader_report_ms().max(peer.last_contact_ms as i64),
             failed: peer.down,
+            failed_for_ms: failed_since.map_or(0, |since| since.elapsed().as_millis() as u64),
             suspected: self.suspects(&view, node, peer.last_contact_ms as i64),
             lacks_data: node_group.is_some_and(lacks_data),
             // Report a live peer as linked even if this node has no connection to it. Most nodes connect only to the
@@ -343,6 +359,7 @@ impl ClusterControl for RaftControlPlane {
                 Some(why) => Some(why.to_string()),
                 None => status.is_stale.then(|| STALE_VIEW.to_owned()),
             },
+            complete_as_of_ms: status.complete_as_of_ms,
             queued_bytes: self.handle.queued_bytes(),
             dropped,
             sent,

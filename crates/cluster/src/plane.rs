@@ -42,6 +42,8 @@ pub struct PeerStatus {
     pub last_contact_ms: i64,
     /// True if the peer is considered dead.
     pub failed: bool,
+    /// For how long this node has known that without interruption, in ms.
+    pub failed_for_ms: u64,
     /// True if the peer is a Raft voter that may be down. It has been silent for longer than the failover time, but no
     /// leader is reachable to confirm the failure.
     pub suspected: bool,
@@ -92,6 +94,9 @@ pub struct GroupStatus {
     pub must_join: bool,
     /// The reason why this node's view no longer follows the cluster, if a fault of this node is the cause.
     pub fault: Option<String>,
+    /// The view has every change that was committed before this time, in monotonic ms. `None` until a leader has
+    /// confirmed that.
+    pub complete_as_of_ms: Option<u64>,
     /// Size of the messages that wait to be sent on the bus.
     pub queued_bytes: usize,
     /// Messages that the bus dropped instead of sending them.

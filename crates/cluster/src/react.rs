@@ -37,9 +37,12 @@ const DEPARTED_NODE_TTL_MS: i64 = 60_000;
 /// Applies the current view, and retries the steps that had to be deferred. `applied` is the view that was applied last.
 /// Only the [`ViewOwner`](crate::ViewOwner) calls this.
 pub(crate) fn apply(cluster: &Arc<Cluster>, applied: &mut Option<Arc<View>>) {
+    // The status comes first, so that the view is at least as recent as the status says.
+    let status = cluster.plane().group();
     let view = cluster.view();
     let before = applied.replace(Arc::clone(&view));
     cluster_wide::on_view_change(cluster, before.as_ref(), &view);
+    cluster_wide::rights::renew_lease(&cluster.engine, &status);
     if before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &view)) {
         on_view_change(cluster, before.as_deref(), &view);
         cluster.view_changed.notify();

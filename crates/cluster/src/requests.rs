@@ -1,4 +1,4 @@
-//! Asks another node to finish its part of a CLUSTER command. The other node first applies the cluster state that this
+//! Asks another node to finish its part of a command. The other node first applies the cluster state that this
 //! node has.
 //!
 //! Must not know: the syntax of commands.
@@ -12,6 +12,7 @@ use holdfast_base_threads::{blocking, control};
 use holdfast_cluster_state::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_wide::rights;
 use crate::plane::PlaneError;
 use crate::{Cluster, slot_owner};
 
@@ -19,6 +20,8 @@ use crate::{Cluster, slot_owner};
 pub(crate) const CALL_PREFIX: u8 = 0x81;
 /// Memory budget of one response.
 const RESPONSE_BUDGET_BYTES: u64 = 1 << 20;
+/// A node without the rights lease tries to catch up for this long before it answers [`NodeRequest::ApplyUsers`].
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
 /// What the other node is asked to do.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,6 +30,8 @@ pub(crate) enum NodeRequest {
     GiveSlot { slot: u16, to: String },
     /// Only applies the cluster state.
     ApplyState,
+    /// Applies the cluster state, or else does not trust its users before it has.
+    ApplyUsers,
 }
 
 /// The revision of the cluster state after the request, or the error reply without its code.
@@ -67,7 +72,14 @@ pub(crate) async fn respond(cluster: Weak<Cluster>, message: Vec<u8>) -> Vec<Byt
     let Some((cluster, (revision, request))) = cluster.upgrade().zip(decode(&message)) else {
         return Vec::new();
     };
-    apply_up_to(&cluster, revision).await;
+    let is_excused = matches!(request, NodeRequest::ApplyUsers)
+        && tokio::time::timeout(CATCH_UP_TIME, apply_up_to(&cluster, revision))
+            .await
+            .is_err()
+        && rights::stays_without_lease(&cluster.engine);
+    if !is_excused {
+        apply_up_to(&cluster, revision).await;
+    }
     let response: Response = match perform(Arc::clone(&cluster), request).await {
         Ok(()) => Ok(cluster.view().state.revision),
         Err(error) => Err(error.to_string().trim_start_matches("ERR ").to_owned()),
@@ -84,7 +96,7 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
             job.await
                 .map_err(|error| PlaneError::Unknown(error.to_string()))?
         }
-        NodeRequest::ApplyState => Ok(()),
+        NodeRequest::ApplyState | NodeRequest::ApplyUsers => Ok(()),
     }
 }
 

@@ -67,6 +67,8 @@ pub fn start(
         }
         view_owner.wake();
     };
+    // The users in this node's files may be of any age.
+    engine.acl.lease.revoke(i64::MIN);
     let security = group::security(engine)?;
     let conversion = convert::begin(&path)?;
     let plane =

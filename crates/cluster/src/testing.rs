@@ -158,6 +158,7 @@ impl ClusterControl for InMemoryControlPlane {
             was_removed: false,
             must_join: false,
             fault: None,
+            complete_as_of_ms: None,
             queued_bytes: 0,
             dropped: 0,
             sent: 0,

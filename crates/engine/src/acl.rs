@@ -5,6 +5,7 @@
 mod configured;
 mod disconnect;
 mod file;
+pub mod lease;
 mod permit;
 
 use std::sync::{Arc, OnceLock};
@@ -29,6 +30,8 @@ pub struct Acl {
     pub users: Users,
     /// The users that the cluster state must not open.
     pub configured: ConfiguredUsers,
+    /// Says whether a cluster node may still trust `users`.
+    pub lease: lease::RightsLease,
     /// The entries of ACL LOG.
     pub log: Mutex<AclLog>,
     /// Held while the ACL file is read or written.
@@ -59,6 +62,7 @@ impl Acl {
         let acl = Self {
             users: Users::new(&defaults(config)),
             configured: ConfiguredUsers::default(),
+            lease: lease::RightsLease::default(),
             log: Mutex::default(),
             file: Mutex::default(),
         };

@@ -142,6 +142,8 @@ pub fn admit(
         // Check the server's state: memory, disk, role and replicas.
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
         BeforeLock, Client(s, _)                 => checks::server_state(s, entry);
+        BeforeLock, Client(s, _)                 => checks::rights_lease(s, w, entry);
+        BeforeLock, Relayed(s)                   => checks::rights_lease_to_forward(s, w, entry);
         BeforeLock, Participant { ignores_maxmemory } => checks::participant(w, entry, *ignores_maxmemory);
         BeforeLock, Script(_, script)            => checks::script_role(script, w);
         BeforeLock, Script(_, script)            => checks::script_admitted_as_write(script, w, entry);

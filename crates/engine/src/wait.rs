@@ -29,7 +29,7 @@ pub enum WaitReason {
     /// congested.
     SlowCommand,
     /// The cluster state does not allow the command yet. Woken by a new view, a lease or any other event of the control
-    /// plane, and when this node has caught up with the leader. Also woken when this node has acted on a view (slot
+    /// plane, and when this node has caught up with the leader or its rights lease has changed. Also woken when this node has acted on a view (slot
     /// coverage, incoming slots, index definitions, a flush), and when a slot pause or the seal of a manual failover
     /// ends. The timeout is the time until the command would get CLUSTERDOWN or MOVED.
     Cluster,

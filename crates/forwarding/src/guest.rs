@@ -60,6 +60,8 @@ struct Guest {
     /// Like `error`, for the login.
     login_error: Option<String>,
     login_version: u64,
+    /// The permissions against which the waiting request was last checked.
+    checked_user: Option<Arc<acl::User>>,
     /// The replies that must become part of the next receipt.
     kept: NumberedReplies,
     /// The blocked request, and the time of its next report.
@@ -124,6 +126,7 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[
             error: None,
             login_error: Some("NOAUTH Authentication required.".to_owned()),
             login_version: 0,
+            checked_user: None,
             kept: NumberedReplies::default(),
             blocked: None,
             has_reported_redirect: false,
@@ -211,6 +214,10 @@ impl Relay for Guest {
             && login.version > self.login_version
         {
             self.log_in(&login, session);
+        }
+        let is_checked = |user: &Arc<acl::User>| std::ptr::eq(Arc::as_ptr(user), session.login.user());
+        if !self.checked_user.as_ref().is_some_and(is_checked) {
+            self.checked_user = Some(session.login.account().user());
             self.check_blocked(session, w);
             self.check_spanning(session, w);
         }
@@ -317,6 +324,7 @@ impl Guest {
 
     fn log_in(&mut self, login: &Login, session: &mut Session) {
         (self.login_error, self.login_version) = (login.apply(session).err(), login.version);
+        self.checked_user = None;
     }
 
     /// Ends the blocked request if the user may no longer run it.

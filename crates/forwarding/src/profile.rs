@@ -41,8 +41,8 @@ pub(crate) struct Login {
     /// Rises whenever the rules of the client's user change.
     pub version: u64,
     user: Vec<u8>,
-    /// The user's rules without passwords, or `None` if it may do everything. A name would not be enough, because users
-    /// from files differ between nodes.
+    /// The user's rules without passwords, or `None` if it may do everything. They count only for a user that the cluster
+    /// state lacks, because users from files differ between nodes.
     rules: Option<Vec<u8>>,
 }
 
@@ -54,31 +54,41 @@ impl Login {
 
     /// Describes the user called `name`.
     pub(crate) fn of(name: &[u8], user: &User, version: u64, engine: &Engine) -> Self {
-        let rules = (!user.is_unrestricted(&acl::defaults(&engine.config))).then(|| {
-            let text = user.text();
-            let words = text
-                .split(|byte| *byte == b' ')
-                .filter(|word| !word.starts_with(b"#"));
-            words.collect::<Vec<_>>().join(&b' ')
-        });
+        let rules = rules_of(user, engine);
         let user = name.to_vec();
         Self { version, user, rules }
     }
 
-    /// Makes this the user of a guest.
+    /// Makes this the user of a guest. Disconnects the client if the user has been deleted.
     ///
     /// # Errors
-    /// Returns the error reply for the guest's requests if this node cannot use the rules.
+    /// Returns the error reply for the guest's requests if the user has been deleted or this node cannot use the rules.
     pub(crate) fn apply(&self, session: &mut Session) -> Result<(), String> {
-        session.log_in(self.account(&session.engine)?);
-        Ok(())
+        if self
+            .account(&session.engine)?
+            .is_some_and(|account| session.log_in(account))
+        {
+            return Ok(());
+        }
+        session.client.kill();
+        Err("NOAUTH The user has been deleted.".to_owned())
     }
 
-    /// Returns an account with these rules, which is not among this node's users.
+    /// Returns the account that decides on this node, or `None` if the user has been deleted. That is this node's own
+    /// account wherever possible, so that a change applies even if the other node never learns of it.
     ///
     /// # Errors
     /// Returns an error reply if this node cannot use the rules.
-    pub(crate) fn account(&self, engine: &Engine) -> Result<Arc<Account>, String> {
+    pub(crate) fn account(&self, engine: &Engine) -> Result<Option<Arc<Account>>, String> {
+        let view = engine.routing.get().map(|routing| routing.view());
+        let shared = view.as_ref().and_then(|view| view.state.acl.get(&self.user[..]));
+        if shared.is_some_and(|rules| rules.is_empty()) {
+            return Ok(None);
+        }
+        let is_same = |own: &Arc<Account>| shared.is_some() || rules_of(&own.user(), engine) == self.rules;
+        if let Some(own) = engine.acl.users.get(&self.user).filter(is_same) {
+            return Ok(Some(own));
+        }
         let defaults = acl::defaults(&engine.config);
         let user = match &self.rules {
             None => User::unlimited(&defaults),
@@ -86,8 +96,18 @@ impl Login {
                 format!("ERR The node that owns the data cannot apply the user's rules: {error}")
             })?,
         };
-        Ok(Account::new(&self.user, user, &defaults))
+        Ok(Some(Account::new(&self.user, user, &defaults)))
     }
+}
+
+fn rules_of(user: &User, engine: &Engine) -> Option<Vec<u8>> {
+    (!user.is_unrestricted(&acl::defaults(&engine.config))).then(|| {
+        let text = user.text();
+        let words = text
+            .split(|byte| *byte == b' ')
+            .filter(|word| !word.starts_with(b"#"));
+        words.collect::<Vec<_>>().join(&b' ')
+    })
 }
 
 /// Returns the control message with the profile of `session`.

@@ -44,6 +44,8 @@ struct Visitor {
     addr: SocketAddr,
     laddr: SocketAddr,
     login: Login,
+    /// False if the console's node has accepted the login with users that may be outdated.
+    has_rights_lease: bool,
 }
 
 impl Forwarding {
@@ -67,7 +69,13 @@ impl Forwarding {
         }
         let host = self.host.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         let login = Login::of(account.name(), &account.user(), 0, &self.engine);
-        let visitor = wire::encode(&Visitor { addr, laddr, login });
+        let has_rights_lease = self.engine.acl.lease.is_valid(self.engine.steady_ms());
+        let visitor = wire::encode(&Visitor {
+            addr,
+            laddr,
+            login,
+            has_rights_lease,
+        });
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
         far.set_nonblocking(true)?;
@@ -151,9 +159,16 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, lane: usize
         let Ok(Some(mut visitor)) = timeout(ADMISSION_TIMEOUT, read_visitor(&mut stream)).await else {
             return stream.0.close(b"it cannot read the user's rules");
         };
-        let Ok(account) = visitor.login.account(&engine) else {
-            return stream.0.close(b"it cannot apply the user's rules");
+        let account = match visitor.login.account(&engine) {
+            Ok(Some(account)) => account,
+            Ok(None) => return stream.0.close(b"the user has been deleted"),
+            Err(_) => return stream.0.close(b"it cannot apply the user's rules"),
         };
+        if !visitor.has_rights_lease && engine.acl.lease.is_valid(engine.steady_ms()) {
+            return stream
+                .0
+                .close(b"the console's node is behind the cluster. Open the console of another node");
+        }
         if engine.clients.count() >= engine.config.maxclients() {
             return stream.0.close(b"it has reached maxclients");
         }

@@ -62,7 +62,7 @@ fn wait_for_libraries(nodes: &[Node], wanted: &[&str]) -> Result<()> {
 
 #[test]
 fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
-    let mut nodes = Cluster::without_slots(3, &[])?;
+    let mut nodes = Cluster::without_slots(3, &[("cluster-node-timeout", "3000")])?;
     let secret = "a-password-in-plain-text";
     let rule = format!(">{secret}");
     let set = [

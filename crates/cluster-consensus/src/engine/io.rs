@@ -351,4 +351,7 @@ pub struct ConsensusStatus {
     pub is_stale: bool,
     /// The reason why the engine has stopped, if it has.
     pub halted: Option<HaltReason>,
+    /// The state has every change that was committed before this time, in ms on the caller's clock. `None` until a
+    /// leader has confirmed that.
+    pub complete_as_of_ms: Option<u64>,
 }

@@ -289,6 +289,8 @@ impl ConsensusEngine {
             return;
         }
         self.confirm(grant.applied);
+        self.recency
+            .note_answer(grant.sent, grant.applied, self.state.index);
         self.note_leader_index(grant.applied);
         self.note_working_leader(grant.term);
         let role_until = grant.sent.saturating_add(grant.lease_ms);

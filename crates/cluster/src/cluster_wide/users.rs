@@ -71,13 +71,19 @@ fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules
     if let Some(configured) = engine.acl.configured.protected(name) {
         keep_protected(&String::from_utf8_lossy(name), &mut user, &configured);
     }
-    if users.get(name).is_some_and(|account| *account.user() == user) {
+    let old = users.get(name).map(|account| account.user());
+    if old.as_deref() == Some(&user) {
         return;
     }
+    // Without the lease, a client may have logged in with a password that the cluster had already removed.
+    let ends_logins = !engine.acl.lease.is_valid(engine.steady_ms())
+        && old.is_some_and(|old| !user.accepts_logins_of(&old));
+    let me = requester(cluster_wide);
     match users.put(name, user, &defaults(&engine.config)) {
+        Ok(account) if ends_logins => note(cluster_wide, acl::disconnect_user(engine, &account, me, None)),
         Ok(account) => note(
             cluster_wide,
-            acl::disconnect_denied_subscribers(engine, &account, requester(cluster_wide), None),
+            acl::disconnect_denied_subscribers(engine, &account, me, None),
         ),
         Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
     }

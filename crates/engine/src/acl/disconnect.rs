@@ -29,8 +29,8 @@ pub fn disconnect_denied_subscribers(
 ) -> bool {
     let user = account.user();
     disconnect_where(engine, account, me, locked, |client| {
-        // A relay must pass the new rules on to the node where the client is blocked.
-        if client.has_flag(flag::FORWARDING) {
+        // A relay must pass the new rules on to the node where the client is blocked, and a guest must check them.
+        if client.has_flag(flag::FORWARDING) || client.has_flag(flag::GUEST) {
             client.waker.wake();
         }
         client.has_flag(flag::PUBSUB)

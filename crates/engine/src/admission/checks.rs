@@ -304,6 +304,24 @@ fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
         .map_or(Ok(()), |text| Err(Denial::Error(text)))
 }
 
+/// Delays or refuses a command if this cluster node's users may be outdated.
+#[inline(always)]
+pub(super) fn rights_lease(session: &Session, w: &Worker, entry: &CommandEntry) -> Checked {
+    if w.router.is_some() && !session.engine.acl.lease.is_valid(w.steady_ms) {
+        acl::lease::check(session, w, entry, true)?;
+    }
+    Ok(())
+}
+
+/// Refuses to forward a command if this cluster node's users may be outdated.
+#[inline(always)]
+pub(super) fn rights_lease_to_forward(session: &Session, w: &Worker, entry: &CommandEntry) -> Checked {
+    if !session.engine.acl.lease.is_valid(w.steady_ms) {
+        acl::lease::check_forwarded(session, w, entry)?;
+    }
+    Ok(())
+}
+
 /// Applies the checks of memory, of the server's state and of pauses to a command of a transaction over nodes.
 pub(super) fn participant(w: &mut Worker, entry: &CommandEntry, ignores_maxmemory: bool) -> Checked {
     let engine = w.engine_handle();

@@ -136,6 +136,16 @@ impl Session {
         Err(refusal)
     }
 
+    /// Returns how the command must wait before [`Self::admit_relayed`], if this node's users may be outdated.
+    pub fn wait_for_rights(&self, entry: &CommandEntry, w: &Worker) -> Option<crate::wait::Wait> {
+        if self.engine.acl.lease.is_valid(w.steady_ms) || self.needs_auth() {
+            return None;
+        }
+        crate::acl::lease::check(self, w, entry, false)
+            .err()?
+            .wait(&self.engine)
+    }
+
     /// Makes the checks that do not depend on the node that runs the command. Returns `false` if the command has been
     /// answered, because it was denied or queued in a transaction.
     pub fn admit_relayed(&mut self, entry: &'static CommandEntry, frame: &Frame<'_>, w: &mut Worker) -> bool {

@@ -122,6 +122,12 @@ impl Entry {
                 return flow;
             }
         }
+        if let Some(wait) = session.wait_for_rights(entry, w) {
+            return match self.queue.is_empty() {
+                true => Flow::Wait(wait).into_interruption(),
+                false => self.stall(Pace::Draining),
+            };
+        }
         let is_admitted = session.admit_relayed(entry, plan.frame, w);
         if is_admitted && let Err(error) = &slot {
             if is_exec {

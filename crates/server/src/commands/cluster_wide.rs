@@ -1,6 +1,7 @@
 //! Commands that affect the whole cluster.
 //!
-//! The change is first committed through Raft. The client gets its reply after all reachable nodes have applied it.
+//! The change is first committed through Raft. The client gets its reply after all reachable nodes have applied it. If
+//! it may remove a right, the reply also waits until the other nodes have stopped trusting their users.
 //! Meanwhile the client is blocked, but its worker thread keeps serving other clients. This module is not used outside
 //! cluster mode, or for commands that are replayed from a log.
 //!
@@ -18,10 +19,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use holdfast_cluster::cluster_wide::{applied_everywhere, rights};
 use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::Feature;
 use holdfast_cluster_state::state::{ClusterEntry, Rejected};
+use holdfast_engine::acl::lease;
 use holdfast_engine::blocking;
+use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
 use holdfast_resp::Reply;
 
@@ -37,6 +41,17 @@ pub(super) enum Answer {
     Ok,
     Bulk(Vec<u8>),
     Int(i64),
+}
+
+/// What a command changes, which decides what it waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// Only this node.
+    Local,
+    /// All nodes.
+    Shared,
+    /// All nodes, and it may take a right or a password away.
+    RemovesRights,
 }
 
 /// The reply, or an error message including its error code.
@@ -68,13 +83,22 @@ pub(super) fn arrived_by_replication(call: &Call<'_, '_>) -> bool {
 
 /// Runs `work` and replies with its result. This node's clients make cluster-wide changes one at a time, so `work`
 /// starts only after the earlier changes have finished.
-pub(super) fn later<F>(call: &mut Call<'_, '_>, work: F) -> ServerResult
+pub(super) fn later<F>(call: &mut Call<'_, '_>, effect: Effect, work: F) -> ServerResult
 where
     F: Future<Output = Outcome> + Send + 'static,
 {
+    // A node that is behind could let a deleted administrator create itself again.
+    if effect != Effect::Local
+        && let Err(denial) = lease::require(&call.server.engine, call.w.steady_ms)
+    {
+        return match denial.wait(&call.server.engine) {
+            Some(wait) => Ok(Flow::Wait(wait)),
+            None => Err(ServerError(denial.into_text())),
+        };
+    }
     let (server, client) = (Arc::clone(call.server), Arc::clone(&call.session.client));
     let work: Work = Box::pin(work);
-    let serialized_work = serialized_work(Arc::clone(&server), client.id, work);
+    let serialized_work = serialized_work(Arc::clone(&server), client.id, effect, work);
     let (job, blocked) = call.wait_for_job();
     holdfast_base_threads::event_loop::spawn(async move {
         let (outcome, ends) = serialized_work.await;
@@ -88,7 +112,7 @@ where
     Ok(blocked)
 }
 
-async fn serialized_work(server: Arc<Server>, client: u64, work: Work) -> (Outcome, bool) {
+async fn serialized_work(server: Arc<Server>, client: u64, effect: Effect, work: Work) -> (Outcome, bool) {
     let Some(cluster) = server.cluster.get() else {
         return (
             Err("ERR This instance has cluster support disabled".to_owned()),
@@ -101,8 +125,10 @@ async fn serialized_work(server: Arc<Server>, client: u64, work: Work) -> (Outco
     follow(&server).await;
     let ends = cluster.cluster_wide.end();
     drop(turn);
-    if outcome.is_ok() {
-        holdfast_cluster::cluster_wide::applied_everywhere(cluster).await;
+    match effect {
+        Effect::Shared if outcome.is_ok() => applied_everywhere(cluster).await,
+        Effect::RemovesRights if outcome.is_ok() => rights::in_effect_everywhere(cluster).await,
+        Effect::Local | Effect::Shared | Effect::RemovesRights => {}
     }
     (outcome, ends)
 }

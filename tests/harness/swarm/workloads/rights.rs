@@ -1,5 +1,6 @@
-//! Creates users and takes their rights away again. Once that has been acknowledged, no node may let the user in, not
-//! even one that was frozen, cut off or down at the time.
+//! Creates users and takes their rights away again. Once that has been acknowledged, no node may let the user use the
+//! right, not even one that was frozen, cut off or down at the time. The right is PUBLISH, which needs neither a slot nor
+//! a primary. A node that is behind still accepts the login, and commands that reveal no data.
 
 use std::time::Duration;
 
@@ -50,7 +51,12 @@ fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<String> {
     let nodes = admin.shared.entry_nodes();
     let is_ok = |reply: &Reply| *reply == Reply::ok() || *reply == Reply::Integer(1);
     admin
-        .call("", &[command(&format!("ACL SETUSER {user} on >{user} +echo"))])
+        .call(
+            "",
+            &[command(&format!(
+                "ACL SETUSER {user} on >{user} &{user} +publish"
+            ))],
+        )
         .reply()
         .filter(is_ok)?;
     let connections = log_in_everywhere(admin, &user);
@@ -58,7 +64,7 @@ fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<String> {
     let line = if admin.rng.random() {
         format!("ACL DELUSER {user}")
     } else {
-        format!("ACL SETUSER {user} -echo")
+        format!("ACL SETUSER {user} -publish")
     };
     admin.call("", &[command(&line)]).reply().filter(is_ok)?;
     if nodes == admin.shared.entry_nodes() {
@@ -88,11 +94,12 @@ fn log_in_everywhere<'s>(admin: &Session<'s>, user: &str) -> Vec<Connection<'s>>
 
 /// Sends all requests before it waits for a reply, so that a frozen node finds one when it resumes.
 fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, user: &str, how: &str) {
-    connections.retain_mut(|connection| connection.send_unchecked(&[command("ECHO allowed")]).is_ok());
+    let request = [command(&format!("PUBLISH {user} allowed"))];
+    connections.retain_mut(|connection| connection.send_unchecked(&request).is_ok());
     for mut connection in connections {
         if connection
             .receive_unchecked(|_| false)
-            .is_ok_and(|reply| reply.is_some_and(|reply| reply.text() == Some("allowed")))
+            .is_ok_and(|reply| matches!(reply, Some(Reply::Integer(_))))
         {
             let detail = format!("{user} on node {}, on {how}", connection.node);
             admin

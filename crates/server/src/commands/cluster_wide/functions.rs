@@ -14,7 +14,7 @@ use holdfast_cluster::cluster_wide::functions::LibrarySync;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::scripting::libraries::{AddError, Library};
 
-use super::{Answer, later, propose};
+use super::{Answer, Effect, later, propose};
 use crate::commands::{Call, ServerResult};
 use crate::server::Server;
 
@@ -28,7 +28,7 @@ pub(in super::super) fn load(
     words: Words,
 ) -> ServerResult {
     let server = Arc::clone(call.server);
-    later(call, async move {
+    later(call, Effect::Shared, async move {
         share_local_libraries(&server).await?;
         let name = library.name.clone();
         if is_new(&server, &library, replace).map_err(words)? {
@@ -41,7 +41,7 @@ pub(in super::super) fn load(
 
 pub(in super::super) fn delete(call: &mut Call<'_, '_>, name: &[u8]) -> ServerResult {
     let (server, name) = (Arc::clone(call.server), name.to_vec());
-    later(call, async move {
+    later(call, Effect::Shared, async move {
         share_local_libraries(&server).await?;
         if server.engine.scripts.libraries.get().library(&name).is_none() {
             return match memory(&server).is_some_and(|memory| memory.take_deleted(&name)) {
@@ -61,7 +61,7 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, name: &[u8]) -> ServerRe
 
 pub(in super::super) fn flush(call: &mut Call<'_, '_>) -> ServerResult {
     let server = Arc::clone(call.server);
-    later(call, async move {
+    later(call, Effect::Shared, async move {
         let libraries = BTreeMap::new();
         propose(&server, ClusterEntry::ReplaceFunctions { libraries }).await?;
         Ok(Answer::Ok)
@@ -75,7 +75,7 @@ pub(in super::super) fn restore_alone(
     words: Words,
 ) -> ServerResult {
     let server = Arc::clone(call.server);
-    later(call, async move {
+    later(call, Effect::Shared, async move {
         let mut set = holdfast_engine::scripting::libraries::LibrarySet::default();
         let mut wanted = BTreeMap::new();
         for library in libraries {
@@ -97,7 +97,7 @@ pub(in super::super) fn restore(
     words: Words,
 ) -> ServerResult {
     let server = Arc::clone(call.server);
-    later(call, async move {
+    later(call, Effect::Shared, async move {
         share_local_libraries(&server).await?;
         let mut fresh = Vec::new();
         for library in libraries {

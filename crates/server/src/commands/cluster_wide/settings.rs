@@ -12,7 +12,7 @@ use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_config::{Param, Scope, SetError};
 
-use super::{Answer, Outcome, later, propose_derived, users};
+use super::{Answer, Effect, Outcome, later, propose_derived, users};
 use crate::commands::{Call, ServerError, ServerResult};
 use crate::reconfigure;
 use crate::server::Server;
@@ -38,7 +38,17 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, pairs: &[(&[u8], &[u8])]) -
             None => local.push((name.to_vec(), value)),
         }
     }
-    later(call, async move {
+    let sets_password = local
+        .iter()
+        .any(|(name, _)| Param::find(name) == Some(Param::Requirepass));
+    let effect = if sets_password && users::is_default_cluster_wide(&server) {
+        Effect::RemovesRights
+    } else if values.is_empty() {
+        Effect::Local
+    } else {
+        Effect::Shared
+    };
+    later(call, effect, async move {
         let local: Vec<_> = local
             .iter()
             .map(|(name, value)| (&name[..], &value[..]))

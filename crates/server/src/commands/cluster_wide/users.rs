@@ -10,13 +10,17 @@ use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::acl::{self, defaults};
 
-use super::{Answer, Outcome, later, propose, propose_derived};
+use super::{Answer, Effect, Outcome, later, propose, propose_derived};
 use crate::commands::{Call, ServerResult};
 use crate::server::Server;
 
 pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec<u8>>) -> ServerResult {
     let (server, name) = (Arc::clone(call.server), name.to_vec());
-    later(call, async move {
+    let effect = match server.engine.acl.users.get(&name) {
+        Some(_) => Effect::RemovesRights,
+        None => Effect::Shared,
+    };
+    later(call, effect, async move {
         let derive = || Ok(put(&name, &user_after(&server, &name, &rules)?));
         propose_derived(&server, derive)
             .await
@@ -32,7 +36,7 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
 
 pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> ServerResult {
     let server = Arc::clone(call.server);
-    later(call, async move {
+    later(call, Effect::RemovesRights, async move {
         let mut count = 0;
         for name in names {
             if server.engine.acl.users.get(&name).is_some() {
@@ -47,7 +51,11 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> 
 /// Loads the users from this node's ACL file and applies them on all nodes.
 pub(in super::super) fn load(call: &mut Call<'_, '_>) -> ServerResult {
     let server = Arc::clone(call.server);
-    later(call, async move { load_file(&server).await })
+    later(
+        call,
+        Effect::RemovesRights,
+        async move { load_file(&server).await },
+    )
 }
 
 async fn load_file(server: &Arc<Server>) -> Outcome {

@@ -1,0 +1,85 @@
+//! Keeps a node that is behind from deciding on rights (ADR 0021). Each node renews its rights lease while its view is
+//! recent. A command that may remove a right returns once every node has applied it, or has lost that lease.
+//!
+//! Must not know: what a node refuses without the lease.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_base_threads::control;
+use holdfast_cluster_state::{NodeId, monotonic_ms};
+use holdfast_engine::Engine;
+use holdfast_engine::acl::lease::{self, Obstacle};
+use holdfast_engine::routing::failover_time;
+
+use crate::Cluster;
+use crate::plane::GroupStatus;
+use crate::requests::{self, NodeRequest};
+
+/// Time for one attempt to get a node's answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between attempts to reach a node.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Renews the lease. The users in effect must be those of a view that was read after `status`.
+pub(crate) fn renew_lease(engine: &Engine, status: &GroupStatus) {
+    let now_ms = engine.steady_ms();
+    let has_failed_disk = status.fault.is_some() && status.is_log_failing;
+    if has_failed_disk {
+        engine.acl.lease.revoke(now_ms + 1);
+    }
+    let obstacle = match status.leader {
+        None => Obstacle::NoLeader,
+        Some(_) if has_failed_disk => Obstacle::FailedDisk,
+        Some(_) => Obstacle::CatchingUp,
+    };
+    let age_ms = status
+        .complete_as_of_ms
+        .map(|at| monotonic_ms().saturating_sub(at));
+    lease::renew(engine, age_ms.map(|age_ms| now_ms - age_ms as i64), obstacle);
+}
+
+/// Returns `true` if this node has no lease, and ensures that only changes from now on can give it one.
+pub(crate) fn stays_without_lease(engine: &Engine) -> bool {
+    let now_ms = engine.steady_ms();
+    let has_lease = engine.acl.lease.is_valid(now_ms);
+    if !has_lease {
+        engine.acl.lease.revoke(now_ms + 1);
+    }
+    !has_lease
+}
+
+/// Waits until no node decides with older users than this node has. That takes up to the length of the lease if a node
+/// has just failed or is cut off.
+pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
+    let (view, engine) = (cluster.view(), &cluster.engine);
+    // The margin covers a leader that answers before it has applied the change itself.
+    let longest = Duration::from_millis(lease::duration_ms(engine)) + failover_time(&engine.config);
+    let others = view.state.nodes.keys().filter(|node| **node != view.me);
+    let waits: Vec<_> = others
+        .map(|node| control::spawn_owned(wait_for_node(Arc::clone(cluster), *node, longest)))
+        .collect();
+    for wait in waits {
+        let _ends_only_at_shutdown = wait.await;
+    }
+}
+
+async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
+    let began = Instant::now();
+    while cluster.view().state.nodes.contains_key(&node) {
+        let failed_for = Duration::from_millis(cluster.plane().peer(node).failed_for_ms);
+        let left = longest.saturating_sub(began.elapsed().max(failed_for));
+        if left.is_zero() {
+            tracing::warn!(
+                "Node {node} has not confirmed a change of the users. It serves no data until it has caught up, but its \
+                 old administrators can still log in to it"
+            );
+            return;
+        }
+        let answer = requests::send(&cluster, node, NodeRequest::ApplyUsers, left.min(ANSWER_TIMEOUT));
+        if answer.await.is_ok() {
+            return;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}

@@ -1,0 +1,147 @@
+//! Tests that a node that is behind never decides on rights.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use holdfast_tests::ask::text;
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{Cluster, Formation, Setup};
+use holdfast_tests::ports::free_port;
+use holdfast_tests::wait::wait_until;
+
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+const DIRECTIVES: &[(&str, &str)] = &[("cluster-node-timeout", "3000")];
+const CREATE_APP: &str = "ACL SETUSER app on >pw ~* &* +@all -@admin";
+
+fn logged_in(mut client: Client, user: &str) -> Result<Client> {
+    client.text(&["AUTH", user, "pw"])?;
+    Ok(client)
+}
+
+/// Fails unless the command gets an error, or its connection is closed.
+fn ensure_refused(client: &mut Client, line: &str) -> Result<()> {
+    let reply = client.command(line);
+    ensure!(
+        !reply.as_ref().is_ok_and(|reply| !reply.is_error()),
+        "{line}: {reply:?}"
+    );
+    Ok(())
+}
+
+fn wait_for_voters(nodes: &Cluster) -> Result<()> {
+    wait_until("all nodes vote", || {
+        Ok(nodes.cluster_info(1, "cluster_raft_voters")? == "3")
+    })
+}
+
+#[test]
+fn a_deletion_outwaits_a_frozen_node_only_once() -> Result<()> {
+    let mut nodes = Cluster::without_slots(3, DIRECTIVES)?;
+    wait_for_voters(&nodes)?;
+    nodes[0].ok(CREATE_APP)?;
+    let frozen = (nodes.leader().unwrap_or(0) + 1) % 3;
+    let other = (frozen + 1) % 3;
+    let mut app = logged_in(nodes.connect(frozen)?, "app")?;
+    nodes.stop(frozen)?;
+    let began = Instant::now();
+    ensure!(text(&mut nodes.connect(other)?, "ACL DELUSER app")? == ":1");
+    ensure!(began.elapsed() >= NODE_TIMEOUT, "the frozen node may still serve");
+    wait_until("a node that is long gone delays nothing", || {
+        let began = Instant::now();
+        nodes[other].ok("ACL SETUSER default -monitor")?;
+        Ok(began.elapsed() < NODE_TIMEOUT)
+    })?;
+    app.send(&["PUBLISH", "news", "1"])?;
+    nodes.resume(frozen)?;
+    let reply = app.receive();
+    ensure!(!reply.as_ref().is_ok_and(|reply| !reply.is_error()), "{reply:?}");
+    Ok(())
+}
+
+#[test]
+fn a_node_without_a_leader_serves_only_operators_and_checks_logins_later() -> Result<()> {
+    let mut nodes = Cluster::without_slots(3, DIRECTIVES)?;
+    wait_for_voters(&nodes)?;
+    nodes[0].ok(CREATE_APP)?;
+    let mut subscriber = logged_in(nodes.connect(0)?, "app")?;
+    subscriber.command("SUBSCRIBE news")?;
+    nodes.kill(1);
+    nodes.kill(2);
+    let closed = subscriber.receive_within(5 * NODE_TIMEOUT);
+    ensure!(closed.is_err(), "the subscriber stays connected");
+
+    // The password changes while node 0 is down, and node 0 then starts alone.
+    nodes.kill(0);
+    nodes.restart_node(1)?;
+    nodes.restart_node(2)?;
+    wait_until("the password changes", || {
+        Ok(text(&mut nodes.connect(1)?, "ACL SETUSER app resetpass >new")? == "+OK")
+    })?;
+    nodes.stop(1)?;
+    nodes.stop(2)?;
+    nodes.restart_node(0)?;
+    let mut app = logged_in(nodes.connect(0)?, "app")?;
+    for line in ["KEYS *", "EVAL return(1) 0", "SUBSCRIBE news", "FUNCTION FLUSH"] {
+        let reply = text(&mut app, line)?;
+        ensure!(
+            reply.starts_with("-CLUSTERDOWN This node reaches no leader"),
+            "{line}: {reply}"
+        );
+    }
+    ensure!(text(&mut app, "CLUSTER INFO")?.contains("cluster_state:fail"));
+    ensure!(
+        text(&mut nodes.connect(0)?, "DBSIZE")? == ":0",
+        "an operator can inspect the node"
+    );
+    nodes.resume(1)?;
+    nodes.resume(2)?;
+    wait_until("the login with the old password ends", || {
+        Ok(app.command("PING").is_err())
+    })
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_node_with_a_full_disk_does_not_serve_a_deleted_user() -> Result<()> {
+    let mut nodes = Cluster::start(Setup::nodes(3, Formation::Met, DIRECTIVES).small_disk(8192))?;
+    wait_for_voters(&nodes)?;
+    nodes[1].ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+    let port = free_port()?;
+    nodes.set_at_next_start(0, "standalone-port", &port.to_string());
+    nodes.kill(0);
+    nodes.restart_node(0)?;
+    nodes.wait_until_ok()?;
+    nodes[1].ok("ACL SETUSER boss on >pw ~* &* +@all")?;
+    let standalone = || logged_in(Client::connect(([127, 0, 0, 1], port).into())?, "boss");
+    let mut old = standalone()?;
+    ensure!(text(&mut old, "SET k v")? == "+OK");
+    nodes.disk()?.fill()?;
+    let mut version = 0;
+    wait_until("the node is behind", || {
+        version += 1;
+        let padding = "x".repeat(200_000);
+        let code = format!(
+            "#!lua name=l\nredis.register_function('f', function() return {version} end) --{padding}"
+        );
+        nodes[1].call(&["FUNCTION", "LOAD", "REPLACE", &code])?;
+        Ok(text(&mut nodes.connect(0)?, "CLUSTER INFO")?.contains("cannot write its cluster-config-file"))
+    })?;
+    ensure!(text(&mut nodes.connect(1)?, "ACL DELUSER boss")? == ":1");
+    ensure_refused(&mut old, "GET k")?;
+    ensure_refused(&mut standalone()?, "GET k")?;
+    let mut boss = logged_in(nodes.connect(0)?, "boss")?;
+    for line in [
+        "PUBLISH news 1",
+        "KEYS *",
+        "MONITOR",
+        "ACL SETUSER boss on",
+        "CLUSTER DELSLOTS 1",
+    ] {
+        let reply = text(&mut boss, line)?;
+        ensure!(
+            reply.contains("cannot write its cluster-config-file"),
+            "{line}: {reply}"
+        );
+    }
+    nodes[0].ok("CONFIG SET loglevel notice")
+}
