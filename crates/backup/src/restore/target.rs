@@ -74,7 +74,7 @@ impl RestoreTarget {
             Some(_) => {
                 return Err(failed(
                     "the target holds an incomplete restore of another backup; find its name with 'FUNCTION LIST \
-                     WITHCODE' and pass it to --name, or empty the target with FLUSHALL and FUNCTION FLUSH",
+                     WITHCODE' and pass it to --name, or empty the target with FLUSHALL, HF.BACKUP ACCESS and FUNCTION FLUSH",
                 ));
             }
             None => {}

@@ -62,11 +62,12 @@ pub enum WaitingWrites {
     All,
 }
 
-/// The name of the function library that marks a restore as incomplete.
+/// The name of the function library that marks a restore as incomplete, and of its function. Only a connection that
+/// has run HF.BACKUP ACCESS can create or remove it.
 pub const RESTORE_MARKER: &str = "holdfast_restore_incomplete";
 /// The error reply for commands that use keys while a restore is incomplete.
 const RESTORING: &str = "LOADING A restore is incomplete. Wait for 'holdfast restore', or run it again if it was \
-    interrupted. To abandon it, run FLUSHALL on each primary and then FUNCTION FLUSH.";
+    interrupted. To abandon it, run FLUSHALL on each primary, and then HF.BACKUP ACCESS and FUNCTION FLUSH.";
 /// The error reply of a primary that has lost its data. The reply must make Sentinel start a failover. LOADING and
 /// MASTERDOWN cannot be used, because Sentinel treats them as signs of a healthy server.
 pub const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
@@ -355,10 +356,10 @@ fn is_refused_during_restore(entry: &CommandEntry, session: Option<&Session>) ->
     needs_data && session.importing.is_none() && !session.client.has_flag(flag::RESTORE_ACCESS)
 }
 
-/// Returns `true` if the command may use keys, unless an operator needs it to inspect or abandon a restore.
+/// Returns `true` if the command may use keys or remove the marker, unless an operator needs it to inspect or abandon a restore.
 fn needs_complete_data(entry: &CommandEntry) -> bool {
     if entry.spec.group == CommandGroup::Scripting {
-        return observe::runs_script(entry);
+        return observe::runs_script(entry) || entry.is(Flags::WRITE);
     }
     entry.spec.flags.any(Flags::READONLY.or(Flags::WRITE)) && !entry.is(Flags::ALLOW_RESTORING)
 }

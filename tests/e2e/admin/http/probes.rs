@@ -101,10 +101,13 @@ fn a_cluster_replica_is_ready_only_when_in_sync() -> Result<()> {
 fn a_server_with_an_incomplete_restore_is_not_ready() -> Result<()> {
     let admin = AdminFixture::start(Options::new())?;
     let marker = "#!lua name=holdfast_restore_incomplete\nredis.register_function('f', function() end)";
-    admin.replies(&[], json!([["FUNCTION", "LOAD", marker]]))?;
+    admin.replies(
+        &[],
+        json!([["HF.BACKUP", "ACCESS"], ["FUNCTION", "LOAD", marker]]),
+    )?;
     wait_until_unready(&admin, "LOADING A restore is incomplete")?;
     assert_contains(&admin.get("/metrics", &[])?.body, "holdfast_restore_incomplete 1");
-    admin.run("FUNCTION FLUSH")?;
+    admin.replies(&[], json!([["HF.BACKUP", "ACCESS"], ["FUNCTION", "FLUSH"]]))?;
     wait_until_ready(&admin)
 }
 

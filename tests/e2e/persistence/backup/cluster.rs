@@ -68,7 +68,7 @@ fn assert_complete(coordinator: &Server, path: &str, expected: &str) -> Result<(
 fn every_node_refuses_clients_during_a_restore() -> Result<()> {
     let (_dir, path) = directory()?;
     let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
-    run(nodes[0].server()?, &[SET_MARKER])?;
+    run(nodes[0].server()?, &["HF.BACKUP ACCESS", SET_MARKER])?;
     for node in nodes.iter() {
         wait_for_reply(node.server()?, "SCAN 0", INCOMPLETE)?;
     }

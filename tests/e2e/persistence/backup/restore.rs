@@ -152,7 +152,8 @@ fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
     })?;
     transaction.command("MULTI")?;
     transaction.command("DEL list")?;
-    run(&target, &[SET_MARKER, "HF.BACKUP ACCESS", "RPUSH list a"])?;
+    assert_has(&reply(&target, SET_MARKER)?, "is reserved");
+    run(&target, &["HF.BACKUP ACCESS", SET_MARKER, "RPUSH list a"])?;
     assert_has(&ask::text(&mut transaction, "EXEC")?, INCOMPLETE);
     for line in ["GET k", "SET k v", "SCAN 0", "EVAL return(1) 0", "FCALL f 0"] {
         assert_has(&reply(&target, line)?, INCOMPLETE);
@@ -167,6 +168,8 @@ fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
         ("AUTH app x", "OK"),
         ("HF.BACKUP ACCESS", "NOPERM"),
         ("LLEN list", INCOMPLETE),
+        ("FUNCTION DELETE holdfast_restore_incomplete", INCOMPLETE),
+        ("FUNCTION FLUSH", INCOMPLETE),
     ] {
         assert_has(&ask::text(&mut client, line)?, expected);
     }
@@ -183,8 +186,15 @@ fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
     }
     run(
         &target,
-        &["PING", "FUNCTION LIST", "FLUSHALL", "FUNCTION FLUSH", "GET k"],
+        &[
+            "PING",
+            "FUNCTION LIST",
+            "FLUSHALL",
+            "HF.BACKUP ACCESS",
+            "FUNCTION FLUSH",
+        ],
     )?;
+    run(&target, &["GET k"])?;
     wait_until("the replica serves", || Ok(reply(&replica, "LLEN list")? == ":0"))
 }
 

@@ -7,12 +7,13 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_engine::client::flag;
 use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
 use holdfast_engine::scripting::libraries::{Change, Library};
 use holdfast_engine::scripting::run;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
-use holdfast_engine::{READONLY, execute};
+use holdfast_engine::{READONLY, RESTORE_MARKER, execute};
 use holdfast_scripting::library_header;
 use holdfast_storage::glob;
 
@@ -333,11 +334,23 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Runs the code of a library to discover its functions. Only a library from a client has a memory limit.
+/// Runs the code of a library to discover its functions. Only a library from a client has a memory limit, and
+/// must not use the server's own name.
 pub(super) fn read_library(call: &Call<'_, '_>, code: &[u8]) -> Result<Library, ServerError> {
     match call.w.source {
         Source::Mirror | Source::Replay => run::read_library(&call.server.engine, code),
-        Source::Clients => run::read_new_library(&call.server.engine, code),
+        Source::Clients => {
+            let library = run::read_new_library(&call.server.engine, code)?;
+            let is_marker = |name: &[u8]| name.eq_ignore_ascii_case(RESTORE_MARKER.as_bytes());
+            let is_reserved = is_marker(&library.name)
+                || library.functions.iter().any(|function| is_marker(&function.name));
+            if is_reserved && !call.session.client.has_flag(flag::RESTORE_ACCESS) {
+                return Err(ServerError(format!(
+                    "ERR The name '{RESTORE_MARKER}' is reserved for 'holdfast restore'. Choose another name"
+                )));
+            }
+            Ok(library)
+        }
     }
 }
 
