@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! users      accounts, their connections      functions   the set of libraries      settings   directives
-//! rights     when a change of the users is in effect on all nodes
+//! rights     when a change of the users is in effect on all nodes          stored_user   the text of a user
 //! ```
 //!
 //! Must not know: how nodes agree, client replies.
@@ -14,6 +14,7 @@
 pub mod functions;
 pub mod rights;
 pub(crate) mod settings;
+pub mod stored_user;
 mod sync;
 mod users;
 

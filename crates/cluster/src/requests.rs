@@ -32,6 +32,8 @@ pub(crate) enum NodeRequest {
     ApplyState,
     /// Applies the cluster state, or else does not trust its users before it has.
     ApplyUsers,
+    /// Fails if a client without a password must not change users, because the node's configuration protects `user`.
+    CheckOpenUser { user: Vec<u8> },
 }
 
 /// The revision of the cluster state after the request, or the error reply without its code.
@@ -96,6 +98,7 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
             job.await
                 .map_err(|error| PlaneError::Unknown(error.to_string()))?
         }
+        NodeRequest::CheckOpenUser { user } => rights::allow_open_user(&cluster, &user),
         NodeRequest::ApplyState | NodeRequest::ApplyUsers => Ok(()),
     }
 }

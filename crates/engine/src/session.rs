@@ -193,6 +193,8 @@ pub struct Session {
     pub importing: Option<Box<Importing>>,
     /// True if the client uses the standalone port, on this node or through another one.
     pub is_standalone: bool,
+    /// For a guest: whether its user needs no password on the entry node.
+    pub is_open_on_entry_node: Option<bool>,
     /// Decides where the commands of such a client run. It is taken out while it runs.
     pub relay: Option<Box<dyn relay::Relay>>,
     /// True if the client uses the sentinel port. It has a relay too, which calls [`Self::run_as_sentinel`].
@@ -260,6 +262,7 @@ impl Session {
             readonly: false,
             importing: None,
             is_standalone: false,
+            is_open_on_entry_node: None,
             relay: None,
             is_sentinel: false,
             has_sentinel_login: false,

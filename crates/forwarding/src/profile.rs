@@ -41,6 +41,8 @@ pub(crate) struct Login {
     /// Rises whenever the rules of the client's user change.
     pub version: u64,
     user: Vec<u8>,
+    /// True if the user needs no password on the client's node.
+    pub is_open: bool,
     /// The user's rules without passwords, or `None` if it may do everything. They count only for a user that the cluster
     /// state lacks, because users from files differ between nodes.
     rules: Option<Vec<u8>>,
@@ -55,8 +57,12 @@ impl Login {
     /// Describes the user called `name`.
     pub(crate) fn of(name: &[u8], user: &User, version: u64, engine: &Engine) -> Self {
         let rules = rules_of(user, engine);
-        let user = name.to_vec();
-        Self { version, user, rules }
+        Self {
+            version,
+            user: name.to_vec(),
+            is_open: user.is_open(),
+            rules,
+        }
     }
 
     /// Makes this the user of a guest. Disconnects the client if the user has been deleted.
@@ -64,6 +70,7 @@ impl Login {
     /// # Errors
     /// Returns the error reply for the guest's requests if the user has been deleted or this node cannot use the rules.
     pub(crate) fn apply(&self, session: &mut Session) -> Result<(), String> {
+        session.is_open_on_entry_node = Some(self.is_open);
         if self
             .account(&session.engine)?
             .is_some_and(|account| session.log_in(account))

@@ -164,6 +164,11 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, lane: usize
             Ok(None) => return stream.0.close(b"the user has been deleted"),
             Err(_) => return stream.0.close(b"it cannot apply the user's rules"),
         };
+        if visitor.login.is_open && engine.acl.configured.protected(account.name()).is_some() {
+            return stream
+                .0
+                .close(b"it requires a password for this user. Open its own console");
+        }
         if !visitor.has_rights_lease && engine.acl.lease.is_valid(engine.steady_ms()) {
             return stream
                 .0

@@ -559,3 +559,55 @@ fn the_cluster_opens_no_user_that_the_acl_file_protects() -> Result<()> {
         Ok(!is_open(&nodes[0])? && !accepts_any_password(&nodes[0], "app")?)
     })
 }
+
+fn accepts(node: &Node, user: &str, password: &str) -> Result<bool> {
+    Ok(!node.call(&["AUTH", user, password])?.is_error())
+}
+
+#[test]
+fn a_configured_login_yields_only_to_a_change_that_replaces_it() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[("cluster-bus-secret", "a-secret-for-the-bus")])?;
+    let mut client = nodes[0].connect()?;
+    commit(&mut client, "ACL SETUSER ann on >pw")?;
+    commit(&mut client, "ACL SETUSER default >stranger -flushall")?;
+    std::fs::write(nodes[1].dir().join("users.acl"), "user ann off\n")?;
+    nodes.set_at_next_start(1, "aclfile", "users.acl");
+    nodes.set_at_next_start(1, "requirepass", "pw");
+    nodes.kill(1);
+    nodes.restart_node(1)?;
+    wait_for_default_user(&nodes[1])?;
+    ensure!(!accepts(&nodes[1], "default", "stranger")? && !accepts(&nodes[1], "ann", "pw")?);
+    wait_until("the log says what to do", || {
+        let log = nodes[1].log();
+        Ok(log.contains("ACL SETUSER default resetpass >PASSWORD") && log.contains("ACL SETUSER ann on"))
+    })?;
+    let mut owner = log_in(&nodes[1], "default")?;
+    commit(&mut owner, "ACL SETUSER default resetpass >pw")?;
+    commit(&mut owner, "ACL SETUSER ann on >pw")?;
+    ensure!(!accepts(&nodes[0], "default", "stranger")? && accepts(&nodes[1], "ann", "pw")?);
+    // A rotation through another node replaces the configured password, also after a restart.
+    commit(&mut client, "ACL SETUSER default resetpass >second")?;
+    commit(&mut client, "CONFIG SET requirepass third")?;
+    ensure!(accepts(&nodes[1], "default", "third")?);
+    nodes.kill(1);
+    nodes.restart_node(1)?;
+    wait_until("the node has the newest password", || {
+        accepts(&nodes[1], "default", "third")
+    })?;
+    ensure!(!accepts(&nodes[1], "default", "pw")?);
+    Ok(())
+}
+
+#[test]
+fn an_open_node_cannot_change_the_users_of_a_protected_one() -> Result<()> {
+    let nodes = Cluster::without_slots(2, &[("cluster-bus-secret", "a-secret-for-the-bus")])?;
+    nodes[1].ok("CONFIG SET requirepass pw")?;
+    for user in ["default", "intruder"] {
+        let text = error(&nodes[0], &["ACL", "SETUSER", user, "on", ">stranger", "+@all"])?;
+        ensure!(text.contains("requires a login for the user default"), "{text}");
+        ensure!(!accepts(&nodes[1], user, "stranger")?);
+    }
+    commit(&mut log_in(&nodes[1], "default")?, "ACL SETUSER default on >pw")?;
+    ensure!(!is_open(&nodes[0])?);
+    Ok(())
+}

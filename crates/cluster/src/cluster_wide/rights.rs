@@ -1,5 +1,6 @@
 //! Keeps a node that is behind from deciding on rights (ADR 0021). Each node renews its rights lease while its view is
 //! recent. A command that may remove a right returns once every node has applied it, or has lost that lease.
+//! A node that needs no password does not decide on the rights of nodes that do.
 //!
 //! Must not know: what a node refuses without the lease.
 
@@ -9,11 +10,12 @@ use std::time::{Duration, Instant};
 use holdfast_base_threads::control;
 use holdfast_cluster_state::{NodeId, monotonic_ms};
 use holdfast_engine::Engine;
+use holdfast_engine::acl;
 use holdfast_engine::acl::lease::{self, Obstacle};
 use holdfast_engine::routing::failover_time;
 
 use crate::Cluster;
-use crate::plane::GroupStatus;
+use crate::plane::{GroupStatus, PlaneError};
 use crate::requests::{self, NodeRequest};
 
 /// Time for one attempt to get a node's answer.
@@ -82,4 +84,53 @@ async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Checks that a client that needed no password to log in as `user` may change users. It could otherwise give itself
+/// access to the nodes that require one. Nodes that do not answer are skipped.
+///
+/// # Errors
+/// Fails if the configuration of another node protects `user`.
+pub async fn check_open_user(cluster: &Arc<Cluster>, user: &[u8]) -> Result<(), PlaneError> {
+    let view = cluster.view();
+    let ask = |node: &NodeId| {
+        let (cluster, node, user) = (Arc::clone(cluster), *node, user.to_vec());
+        control::spawn_owned(async move {
+            requests::send(
+                &cluster,
+                node,
+                NodeRequest::CheckOpenUser { user },
+                ANSWER_TIMEOUT,
+            )
+            .await
+        })
+    };
+    let nodes = view.state.nodes.keys();
+    let answers: Vec<_> = nodes
+        .filter(|node| !cluster.plane().peer(**node).failed)
+        .map(ask)
+        .collect();
+    for answer in answers {
+        if let Ok(Err(refusal @ PlaneError::Failed(_))) = answer.await {
+            return Err(refusal);
+        }
+    }
+    Ok(())
+}
+
+/// Answers [`check_open_user`].
+pub(crate) fn allow_open_user(cluster: &Cluster, user: &[u8]) -> Result<(), PlaneError> {
+    let engine = &cluster.engine;
+    // If the cluster state has closed the user since, the client's login is older than the password.
+    let is_closed_everywhere = cluster.view().state.acl.get(user).is_some_and(|rules| {
+        acl::user_from_rules(user, rules, &acl::defaults(&engine.config)).is_ok_and(|user| !user.is_open())
+    });
+    if is_closed_everywhere || engine.acl.configured.protected(user).is_none() {
+        return Ok(());
+    }
+    Err(PlaneError::Failed(format!(
+        "my configuration requires a login for the user {}, but this client needed none. Log in to that node, and change \
+         the users there",
+        user.escape_ascii()
+    )))
 }

@@ -1,5 +1,5 @@
 //! Applies the cluster-wide ACL users to this node. A cluster-wide user overrides a user of the same name in the node's
-//! own files, but never removes the login that those files require.
+//! own files, but replaces the login that those files require only if it descends from that login.
 //!
 //! Must not know: what ACL rules mean.
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_engine::Engine;
 use holdfast_engine::acl::{self, User, defaults};
 
-use super::ClusterWideState;
+use super::{ClusterWideState, stored_user};
 
 type Table = BTreeMap<Bytes, Bytes>;
 
@@ -61,15 +61,16 @@ pub(super) fn reapply(
 
 fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8]) {
     let users = &engine.acl.users;
-    let mut user = acl::user_from_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
-        // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
-        // risk granting too much.
-        let name = String::from_utf8_lossy(name);
-        tracing::error!("Cluster user {name} has no permissions on this node: {error}");
-        acl::nobody(&engine.config)
-    });
+    let mut user = acl::user_from_rules(name, stored_user::current_rules(rules), &defaults(&engine.config))
+        .unwrap_or_else(|error| {
+            // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
+            // risk granting too much.
+            let name = String::from_utf8_lossy(name);
+            tracing::error!("Cluster user {name} has no permissions on this node: {error}");
+            acl::nobody(&engine.config)
+        });
     if let Some(configured) = engine.acl.configured.protected(name) {
-        keep_protected(&String::from_utf8_lossy(name), &mut user, &configured);
+        keep_protected(&String::from_utf8_lossy(name), &mut user, rules, &configured);
     }
     let old = users.get(name).map(|account| account.user());
     if old.as_deref() == Some(&user) {
@@ -89,9 +90,9 @@ fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules
     }
 }
 
-/// Gives `user` the login of this node's configuration if it would otherwise be open. Logs every configured password
-/// that the cluster state contradicts.
-fn keep_protected(name: &str, user: &mut User, configured: &User) {
+/// Gives `user`, whose text is `rules`, the login of this node's configuration if the two contradict each other.
+fn keep_protected(name: &str, user: &mut User, rules: &[u8], configured: &User) {
+    let own = configured.passwords();
     if user.is_open() {
         user.copy_login(configured);
         tracing::error!(
@@ -101,19 +102,26 @@ fn keep_protected(name: &str, user: &mut User, configured: &User) {
              requirepass, the user lines or aclfile"
         );
     } else if user.is_enabled() && !configured.is_enabled() {
-        tracing::warn!(
-            "User {name} is off in this node's configuration, which has no effect, because the cluster state turns it on \
-             with a password. To turn it off on all nodes, run ACL SETUSER {name} off"
+        user.copy_login(configured);
+        tracing::error!(
+            "User {name} is on in the cluster state, but off in this node's configuration, so it stays off here. To turn it \
+             off on all nodes, run ACL SETUSER {name} off. To turn it on here, run ACL SETUSER {name} on on this node, and \
+             change its user line or aclfile"
         );
     } else if user.is_enabled()
-        && !configured
-            .passwords()
-            .iter()
-            .all(|own| user.passwords().contains(own))
+        && !own.is_empty()
+        && !stored_user::passwords(rules).any(|hash| own.contains(&hash))
     {
+        user.copy_login(configured);
+        tracing::error!(
+            "User {name} has a password in this node's configuration that the cluster state never had. This node accepts \
+             only that password, and not those of the cluster. To agree on one, run ACL SETUSER {name} resetpass >PASSWORD \
+             on this node. If you do not know who set the cluster's password, check ACL LIST for unknown users"
+        );
+    } else if user.is_enabled() && !user.accepts_logins_of(configured) {
         tracing::warn!(
-            "A password of user {name} in this node's configuration has no effect, because the cluster state has other \
-             passwords. To change them on all nodes, run ACL SETUSER {name} resetpass >PASSWORD"
+            "A password of user {name} in this node's configuration is no longer valid, because a command has replaced it \
+             on all nodes. Update requirepass, the user line or aclfile"
         );
     }
 }

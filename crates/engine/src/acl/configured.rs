@@ -1,5 +1,5 @@
 //! Remembers the users that this node's own configuration protects with a password, or turns off. The state of a cluster
-//! replaces the node's users, but must not open these (ADR 0021).
+//! replaces the node's users, but must not open these or ignore their passwords (ADR 0021).
 //!
 //! Must not know: the cluster state, when it is applied.
 
@@ -52,18 +52,22 @@ impl ConfiguredUsers {
         }
     }
 
-    /// Ends a user's protection if `rules` would open the configured user. Call this after ACL SETUSER on this node,
+    /// Applies `rules` to the configured user if they turn it on or open it. Call this after ACL SETUSER on this node,
     /// because that command overrides the node's configuration, as it does in Redis.
     pub fn note_rules(&self, name: &[u8], rules: &[Vec<u8>], defaults: &Defaults<'_>) {
         let Table { protected, changed } = &mut *self.0.lock();
         let Some(mut user) = protected.get(name).cloned() else {
             return;
         };
+        let was_enabled = user.is_enabled();
         for rule in rules {
             let _cannot_open_if_it_fails = user.apply(rule, defaults);
         }
         if user.is_open() {
             protected.remove(name);
+            changed.insert(name.to_vec());
+        } else if user.is_enabled() && !was_enabled {
+            protected.insert(name.to_vec(), user);
             changed.insert(name.to_vec());
         }
     }

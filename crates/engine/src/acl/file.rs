@@ -21,12 +21,6 @@ const NO_FILE: &str = "This Redis instance is not configured to use an ACL file.
 pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     load_declared(engine)?;
     let acl = &engine.acl;
-    if acl.users.default_is_open() && !engine.config.requirepass().is_empty() {
-        tracing::warn!(
-            "requirepass has no effect, and clients need no password, because aclfile or a user line overrides it. \
-             Give the user default its password there"
-        );
-    }
     let accounts = acl.users.all().into_iter();
     let users = accounts.map(|account| (account.name().to_vec(), User::clone(&account.user())));
     acl.configured.replace_all(users);
@@ -52,7 +46,10 @@ fn load_declared(engine: &Engine) -> Result<(), String> {
     for words in lines {
         // A `user` line defines the user from scratch. So a line for the `default` user does not inherit that user's
         // built-in permissions.
-        let user = declared(words, &defaults)?;
+        let mut user = declared(words, &defaults)?;
+        if words[0] == b"default" {
+            honor_requirepass(engine, &mut user);
+        }
         engine
             .acl
             .users
@@ -91,7 +88,38 @@ pub fn read_users(engine: &Engine) -> Result<Vec<Declared>, String> {
     let _reading = engine.acl.file.lock();
     let shown = path.display().to_string();
     let text = read(&path).map_err(|error| format!("Error loading ACLs, opening file '{shown}': {error}"))?;
-    parse_file(&shown, &text, &defaults(&engine.config))
+    let defaults = defaults(&engine.config);
+    let mut users = parse_file(&shown, &text, &defaults)?;
+    let password = engine.config.requirepass();
+    if let Some(default) = users.iter_mut().find(|declared| *declared.name == *b"default") {
+        honor_requirepass(engine, &mut default.user);
+    } else if !password.is_empty() {
+        let (name, mut user) = (b"default"[..].into(), User::unlimited(&defaults));
+        user.set_password(&password);
+        users.push(Declared { name, user });
+    }
+    Ok(users)
+}
+
+/// Gives the declared default user the password of `requirepass` if it would need none. Redis and Valkey ignore
+/// `requirepass` then, and serve without a login.
+fn honor_requirepass(engine: &Engine, default: &mut User) {
+    let password = engine.config.requirepass();
+    if password.is_empty() {
+        return;
+    }
+    if default.needs_no_password() {
+        default.set_password(&password);
+        tracing::warn!(
+            "The user default is nopass in aclfile or its user line, but requirepass is set. Clients need that password. \
+             Remove nopass to keep it so, or remove requirepass to open the server"
+        );
+    } else if default.is_enabled() && !default.accepts(&password) {
+        tracing::warn!(
+            "requirepass is not a password of the user default, because aclfile or its user line gives it others. Remove \
+             requirepass, or add the password there"
+        );
+    }
 }
 
 /// Writes the ACL file. The new file is synced to disk and then atomically replaces the old one.

@@ -15,6 +15,12 @@ impl Session {
         !self.authenticated && !self.engine.acl.users.default_is_open()
     }
 
+    /// Returns `true` if any client could log in as this user on the node that this client is connected to.
+    pub fn has_open_user(&self) -> bool {
+        self.is_open_on_entry_node
+            .unwrap_or_else(|| self.login.account().user().is_open())
+    }
+
     /// Returns `true` if the user has all permissions. Otherwise every command must pass [`crate::acl::permit`].
     #[inline]
     pub fn is_unrestricted(&self) -> bool {

@@ -50,6 +50,8 @@ pub(super) enum Effect {
     Local,
     /// All nodes.
     Shared,
+    /// All nodes, and it creates a user.
+    AddsUser,
     /// All nodes, and it may take a right or a password away.
     RemovesRights,
 }
@@ -97,7 +99,18 @@ where
         };
     }
     let (server, client) = (Arc::clone(call.server), Arc::clone(&call.session.client));
-    let work: Work = Box::pin(work);
+    let changes_users = matches!(effect, Effect::AddsUser | Effect::RemovesRights);
+    let open_user =
+        (changes_users && call.session.has_open_user()).then(|| Arc::clone(call.session.login.account()));
+    let check = server.cluster.get().cloned().zip(open_user);
+    let work: Work = Box::pin(async move {
+        if let Some((cluster, account)) = check {
+            rights::check_open_user(&cluster, account.name())
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        work.await
+    });
     let serialized_work = serialized_work(Arc::clone(&server), client.id, effect, work);
     let (job, blocked) = call.wait_for_job();
     holdfast_base_threads::event_loop::spawn(async move {
@@ -126,9 +139,9 @@ async fn serialized_work(server: Arc<Server>, client: u64, effect: Effect, work:
     let ends = cluster.cluster_wide.end();
     drop(turn);
     match effect {
-        Effect::Shared if outcome.is_ok() => applied_everywhere(cluster).await,
+        Effect::Shared | Effect::AddsUser if outcome.is_ok() => applied_everywhere(cluster).await,
         Effect::RemovesRights if outcome.is_ok() => rights::in_effect_everywhere(cluster).await,
-        Effect::Local | Effect::Shared | Effect::RemovesRights => {}
+        Effect::Local | Effect::Shared | Effect::AddsUser | Effect::RemovesRights => {}
     }
     (outcome, ends)
 }

@@ -82,11 +82,19 @@ fn users_of_the_configuration_file_and_its_password() {
     assert_eq!(fixture.run(&mut s, "AUTH sesame\nPING"), "+OK +PONG ");
     let list = fixture.run(&mut s, "ACL LIST");
     assert!(list.contains("~a &* -@all +get (~b &* -@all +set)"), "{list}");
-    let open =
+    let closed =
         ServerFixture::new(&["--requirepass", "x", "--user", "default", "on", "nopass", "+ping"]).unwrap();
     assert!(
-        open.server.engine.acl.users.default_is_open(),
-        "a declaration overrules requirepass"
+        closed
+            .server
+            .engine
+            .acl
+            .users
+            .default_account()
+            .user()
+            .accepts(b"x")
+            && !closed.server.engine.acl.users.default_is_open(),
+        "nopass does not overrule requirepass"
     );
 }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use holdfast_acl::{Account, User};
+use holdfast_cluster::cluster_wide::stored_user;
 use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::acl::{self, defaults};
@@ -18,10 +19,10 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
     let (server, name) = (Arc::clone(call.server), name.to_vec());
     let effect = match server.engine.acl.users.get(&name) {
         Some(_) => Effect::RemovesRights,
-        None => Effect::Shared,
+        None => Effect::AddsUser,
     };
     later(call, effect, async move {
-        let derive = || Ok(put(&name, &user_after(&server, &name, &rules)?));
+        let derive = || Ok(put(&server, &name, &user_after(&server, &name, &rules)?));
         propose_derived(&server, derive)
             .await
             .map_err(|error| error.to_string())?;
@@ -66,19 +67,20 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     let text_now = |name: &[u8]| {
         let shared = view.as_ref().and_then(|view| view.state.acl.get(name));
         let account = now.iter().find(|account| account.name() == name);
-        (shared.map(|rules| rules.to_vec())).or_else(|| account.map(|account| account.user().text()))
+        (shared.map(|rules| stored_user::current_rules(rules).to_vec()))
+            .or_else(|| account.map(|account| account.user().text()))
     };
     let mut changes: Vec<ClusterEntry> = declared
         .iter()
         .filter(|declared| text_now(&declared.name) != Some(declared.user.text()))
-        .map(|declared| put(&declared.name, &declared.user))
+        .map(|declared| put(server, &declared.name, &declared.user))
         .collect();
     let is_declared = |account: &Account| declared.iter().any(|d| *d.name == *account.name());
     for account in now.iter().filter(|account| !is_declared(account)) {
         let first = User::unlimited(&defaults(&server.engine.config));
         match account.name() {
             b"default" if account.user().text() == first.text() => {}
-            b"default" => changes.push(put(account.name(), &first)),
+            b"default" => changes.push(put(server, account.name(), &first)),
             name => changes.push(gone(name)),
         }
     }
@@ -108,9 +110,8 @@ pub(super) fn default_rules_with_password(
         [] => b"nopass".to_vec(),
         password => [b">", password].concat(),
     };
-    Ok(user_after(server, b"default", &[b"resetpass".to_vec(), rule])?
-        .text()
-        .into())
+    let user = user_after(server, b"default", &[b"resetpass".to_vec(), rule])?;
+    Ok(stored_text(server, b"default", &user))
 }
 
 fn user_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<User, PlaneError> {
@@ -120,10 +121,23 @@ fn user_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<User, P
         .map_err(|error| PlaneError::Failed(error.to_string()))
 }
 
-fn put(name: &[u8], user: &User) -> ClusterEntry {
+/// Returns the text of `user` for the cluster state. It replaces the passwords that the cluster and this node have.
+fn stored_text(server: &Server, name: &[u8], user: &User) -> bytes::Bytes {
+    let acl = &server.engine.acl;
+    let previous = server
+        .cluster
+        .get()
+        .and_then(|cluster| cluster.view().state.acl.get(name).cloned());
+    let in_effect = acl.users.get(name).map(|account| User::clone(&account.user()));
+    let own = acl.configured.protected(name).into_iter().chain(in_effect);
+    let replaced: Vec<_> = own.flat_map(|user| user.passwords().to_vec()).collect();
+    stored_user::encode(user, &previous.unwrap_or_default(), &replaced)
+}
+
+fn put(server: &Server, name: &[u8], user: &User) -> ClusterEntry {
     ClusterEntry::Acl {
         user: name.to_vec().into(),
-        rules: Some(user.text().into()),
+        rules: Some(stored_text(server, name, user)),
     }
 }
 
