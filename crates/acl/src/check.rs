@@ -97,6 +97,12 @@ impl User {
             .any(|selector| selector.has(id) || !selector.first_args(id).is_empty())
     }
 
+    /// Returns `true` if a key pattern lets the user read `key`.
+    pub fn may_read_key(&self, key: &[u8]) -> bool {
+        self.selectors()
+            .any(|selector| selector.allows_key(key, KeyFlags::ACCESS))
+    }
+
     /// Returns `true` if the user may subscribe to the channel.
     pub fn may_subscribe(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors().any(|s| s.allows_channel(channel, is_pattern))

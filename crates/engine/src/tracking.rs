@@ -218,7 +218,7 @@ impl Tracking {
         self.prefixes.each_group(keys, |client, keys| {
             let own = client.has_flag(flag::TRACKING_NOLOOP) && client.id == by;
             if !own && !client.has_flag(flag::NO_LOCAL_EVENTS) {
-                send(clients, client, Some(keys));
+                broadcast(clients, client, keys);
             }
         });
     }
@@ -281,6 +281,22 @@ fn notify_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
         if client.has_flag(flag::TRACKING) && !client.has_flag(flag::TRACKING_BCAST) && !own {
             send(clients, &client, Some(&[key]));
         }
+    }
+}
+
+/// Sends an invalidation for those of `keys` that the client's user may read, because a key's name can be a secret.
+fn broadcast(clients: &Clients, client: &Client, keys: &[&[u8]]) {
+    let Some(account) = client.account().filter(|account| !account.is_unrestricted()) else {
+        return send(clients, client, Some(keys));
+    };
+    let user = account.user();
+    let readable: Vec<&[u8]> = keys
+        .iter()
+        .copied()
+        .filter(|key| user.may_read_key(key))
+        .collect();
+    if !readable.is_empty() {
+        send(clients, client, Some(&readable));
     }
 }
 
