@@ -51,9 +51,11 @@ networkPolicy:
   # The peers that may use the client ports, as in `from` of a NetworkPolicy. The default is this namespace.
   clients:
     - podSelector: {}
-  # The peers that may use the admin port, such as Prometheus. The default is all namespaces.
+  # The peers that may use the admin port, such as Prometheus. The default is this namespace. The port also serves the
+  # console. For a Prometheus in another namespace, add:
+  #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
   monitoring:
-    - namespaceSelector: {}
+    - podSelector: {}
 
 zones:
   # From Kubernetes 1.35, each server learns the zone of its machine without this setting. For an older version, set it

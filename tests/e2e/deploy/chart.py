@@ -203,6 +203,7 @@ def main(cleanup):
     assert own_pods == {"from": [{"podSelector": {"matchLabels": resources["Headless"]["spec"]["selector"]}}]}
     open_ports = ["redis"] * (MODE == "cluster") + ["admin", "redis"] + (["standalone"] if MODE != "standalone" else [])
     assert [rule["ports"] for rule in others] == [[{"port": port}] for port in open_ports]
+    assert all(list(peer) == ["podSelector"] for rule in others for peer in rule["from"]), "open to other namespaces"
     root = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
     write_volumes(resources, root)
     run("docker", "network", "create", NETWORK)
