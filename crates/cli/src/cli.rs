@@ -104,6 +104,9 @@ pub struct RecoverCluster {
     /// clusters.
     #[arg(long, requires = "yes_the_others_are_gone")]
     pub even_if_they_answer: bool,
+    /// The key file, if the node has an encryption-key-file.
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
     /// The node's cluster-config-file. The node must be stopped.
     pub file: PathBuf,
 }

@@ -10,18 +10,38 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster_consensus::engine::{self, StoredStateSummary};
-use holdfast_cluster_consensus::storage::{DiskStore, Store, StoreError};
+use holdfast_cluster_consensus::storage::{DiskStore, RecordCipher, Store, StoreError};
 use holdfast_cluster_state::state::Node;
+use holdfast_persistence_files::encryption::EncryptedFs;
 
 use crate::cli::RecoverCluster;
+use crate::files;
 
 /// Timeout for connecting to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of nodes probed concurrently.
 const MAX_CONCURRENT_PROBES: usize = 64;
+
+/// The keys of `--key-file`.
+struct GivenKeys(EncryptedFs);
+
+impl RecordCipher for GivenKeys {
+    fn key_id(&self) -> Option<String> {
+        self.0.keys().map(|keys| keys.first_id().to_owned())
+    }
+
+    fn encrypt(&self, record: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.0.encrypt_record(record)
+    }
+
+    fn decrypt(&self, stored: &[u8]) -> io::Result<(Vec<u8>, Option<String>)> {
+        self.0.decrypt_record(stored)
+    }
+}
 
 /// Prints a report, and performs the recovery if confirmed. Returns `true` if the node can be started.
 ///
@@ -36,10 +56,12 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
         ));
     }
     let shown = file.display();
-    let mut store = DiskStore::open_existing(file).map_err(|error| match error {
+    let store = DiskStore::open_existing(file).map_err(|error| match error {
         StoreError::InUse => format!("{shown}: {error}: the node is running, stop it first"),
         error => format!("{shown}: {error}"),
     })?;
+    let keys = GivenKeys(files::file_system(options.key_file.as_deref())?);
+    let mut store = store.with_cipher(Some(Arc::new(keys)));
     let restored = store.load().map_err(|error| format!("{shown}: {error}"))?;
     let kept = engine::describe(&restored).map_err(|error| format!("{shown}: {error}"))?;
     let voters: Vec<&Node> = kept.state.voters().collect();

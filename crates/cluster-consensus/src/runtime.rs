@@ -69,7 +69,7 @@ pub use links::{BusLinks, LinkAcceptor};
 pub use publish::Published;
 
 use crate::engine::{ConsensusConfig, ConsensusEngine, ConsensusEvent, Founding};
-use crate::storage::{DiskStore, Store, StoreError};
+use crate::storage::{DiskStore, RecordCipher, Store, StoreError};
 
 /// Options for starting a node's control plane.
 pub struct RuntimeOptions {
@@ -79,6 +79,8 @@ pub struct RuntimeOptions {
     pub founding: Founding,
     /// Path of the log file.
     pub path: PathBuf,
+    /// Encrypts the records of that file.
+    pub cipher: Option<Arc<dyn RecordCipher>>,
     /// The sockets on which the bus accepts connections.
     pub listen: Vec<TcpListener>,
     /// The encryption and the access rules of the bus.
@@ -130,8 +132,9 @@ const MAX_INPUTS: usize = 8192;
 /// # Errors
 /// See [`RuntimeStartError`].
 pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError> {
-    let mut store = open_store(&options.path)?;
+    let mut store = open_store(&options.path)?.with_cipher(options.cipher);
     let restored = store.load()?;
+    store.follow_key()?;
     let (engine, output) =
         ConsensusEngine::start(options.engine, restored, options.founding, monotonic_ms())?;
     for listener in &options.listen {

@@ -28,6 +28,24 @@ pub enum StoreError {
     Damaged(String),
 }
 
+/// Encrypts the records of a [`DiskStore`]. Its keys may change at any time.
+pub trait RecordCipher: Send + Sync {
+    /// Returns the ID of the key for new records, or `None` if they are not encrypted.
+    fn key_id(&self) -> Option<String>;
+
+    /// Returns the bytes to store for `record`.
+    ///
+    /// # Errors
+    /// Fails if the system has no random numbers.
+    fn encrypt(&self, record: Vec<u8>) -> std::io::Result<Vec<u8>>;
+
+    /// Returns the record, and the ID of its key if it was encrypted.
+    ///
+    /// # Errors
+    /// Fails if the key is missing or wrong.
+    fn decrypt(&self, stored: &[u8]) -> std::io::Result<(Vec<u8>, Option<String>)>;
+}
+
 /// Single-writer storage for the log.
 pub trait Store: Send {
     /// Loads the stored state.
@@ -41,4 +59,12 @@ pub trait Store: Send {
     /// # Errors
     /// After an error, none of the writes may be reported as complete, and the node must not proceed.
     fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError>;
+
+    /// Encrypts the stored records again if the key has changed. Call this periodically.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be read or written. Its contents are then still valid.
+    fn follow_key(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }

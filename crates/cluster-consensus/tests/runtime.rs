@@ -95,6 +95,7 @@ impl Nodes {
         let port = self.ports[node];
         let happens = self.happens.clone();
         let options = RuntimeOptions {
+            cipher: None,
             changed: Arc::default(),
             publishers: Arc::default(),
             engine: ConsensusConfig {

@@ -16,7 +16,7 @@ use holdfast_cluster_consensus::runtime::{
     self, AnonymousTls, BusCalls, BusLinks, ClusterHandle, Published, RuntimeOptions, RuntimeStartError,
     Security,
 };
-use holdfast_cluster_consensus::storage::StoreError;
+use holdfast_cluster_consensus::storage::{RecordCipher, StoreError};
 use holdfast_cluster_state::state::{
     Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell,
 };
@@ -25,6 +25,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::routing::ControlPlane;
 use holdfast_engine::routing::{endpoint, failover_time};
 use holdfast_engine::wait::WaitReason;
+use holdfast_persistence_files::encryption::EncryptedFs;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rustls::{ClientConfig, ServerConfig};
@@ -57,6 +58,7 @@ impl RaftControlPlane {
     pub fn start(
         engine: &Arc<Engine>,
         path: &Path,
+        encryption: &Arc<EncryptedFs>,
         conversion: Option<&Conversion>,
         security: Security,
         on_event: impl Fn(&ConsensusEvent) + Send + 'static,
@@ -104,6 +106,7 @@ impl RaftControlPlane {
                 created_ms: engine.clock.started_ms() as u64,
             },
             path: path.to_owned(),
+            cipher: Some(Arc::new(CurrentKeys(Arc::clone(encryption)))),
             listen: bind::bind_bus(config, bus_port).map_err(|error| error.to_string())?,
             security,
             observer: Box::new(on_event),
@@ -190,6 +193,23 @@ pub(crate) fn security(engine: &Arc<Engine>) -> Result<Security, String> {
     }
     let tls = AnonymousTls::new().map_err(|error| format!("The cluster bus: {error}"))?;
     Ok(Security::new(Arc::new(tls)))
+}
+
+/// Encrypts the Raft log with the keys of the server's other files.
+struct CurrentKeys(Arc<EncryptedFs>);
+
+impl RecordCipher for CurrentKeys {
+    fn key_id(&self) -> Option<String> {
+        self.0.keys().map(|keys| keys.first_id().to_owned())
+    }
+
+    fn encrypt(&self, record: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.0.encrypt_record(record)
+    }
+
+    fn decrypt(&self, stored: &[u8]) -> io::Result<(Vec<u8>, Option<String>)> {
+        self.0.decrypt_record(stored)
+    }
 }
 
 /// Provides the server's current TLS certificates to the cluster bus.

@@ -71,13 +71,19 @@ pub fn start(
     engine.acl.lease.revoke(i64::MIN);
     let security = group::security(engine)?;
     let conversion = convert::begin(&path)?;
-    let plane =
-        group::RaftControlPlane::start(engine, &path, conversion.as_ref(), security.clone(), on_event)
-            .inspect_err(|_| {
-                if let Some(conversion) = &conversion {
-                    conversion.undo(&path);
-                }
-            })?;
+    let plane = group::RaftControlPlane::start(
+        engine,
+        &path,
+        &replication.persistence.saving.encryption,
+        conversion.as_ref(),
+        security.clone(),
+        on_event,
+    )
+    .inspect_err(|_| {
+        if let Some(conversion) = &conversion {
+            conversion.undo(&path);
+        }
+    })?;
     let (calls, links) = plane.bus();
     let cluster = attach(replication, Box::new(plane), manual_failover, &mut owner);
     // The bus admits peers only from here on, because `attach` has applied the cluster-wide users.

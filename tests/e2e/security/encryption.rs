@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use holdfast_tests::ask::{digest, persistence};
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::datasets::fill;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
@@ -465,4 +466,50 @@ fn encryption_is_turned_off_and_keys_are_taken_out_while_the_log_is_written() ->
         assert_eq!(digest(&mut server.connect()?)?, before);
     }
     Ok(())
+}
+
+#[test]
+fn the_cluster_state_is_encrypted_and_follows_the_key() -> Result<()> {
+    let keys = tempfile::tempdir()?;
+    let key_file = keys.path().join("keys").display().to_string();
+    let mut nodes = Cluster::single(&[])?;
+    let file = nodes[0].dir().join("nodes.conf");
+    let has = |text: &str| -> Result<bool> {
+        Ok(fs::read(&file)?
+            .windows(text.len())
+            .any(|window| window == text.as_bytes()))
+    };
+    let load = |nodes: &Cluster, secret: &str| {
+        let body = format!("return '{}'", secret.repeat(2000));
+        let code = format!("#!lua name=l\nredis.register_function('f', function() {body} end)");
+        nodes[0].text(&["FUNCTION", "LOAD", "REPLACE", &code])
+    };
+    for _ in 0..5 {
+        load(&nodes, "earlier-secret")?;
+    }
+    assert!(has("earlier-secret")?);
+    for (text, id) in [(ONE.to_owned(), "one"), (format!("{TWO}{ONE}"), "two")] {
+        write_keys(keys.path(), &text)?;
+        nodes[0].text(&["CONFIG", "SET", "encryption-key-file", &key_file])?;
+        load(&nodes, "later-secret")?;
+        assert!(!has("earlier-secret")? && !has("later-secret")?);
+        wait_until("the log names the key", || {
+            Ok(nodes[0]
+                .log()
+                .contains(&format!("is now encrypted with key {id}")))
+        })?;
+    }
+    nodes.kill(0);
+    let error = format!("{:#}", nodes.restart_node(0).expect_err("it needs the key"));
+    assert!(error.contains("encrypted with key \"two\""), "{error}");
+    write_keys(keys.path(), TWO)?;
+    nodes.set_at_next_start(0, "encryption-key-file", &key_file);
+    nodes.restart_node(0)?;
+    wait_until("the library is back", || {
+        Ok(nodes[0]
+            .call(&["FUNCTION", "LIST", "WITHCODE"])?
+            .lines()
+            .concat()
+            .contains("later-secret"))
+    })
 }

@@ -21,6 +21,8 @@ const MAX_BATCH_WRITES: usize = 1024;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// While a write keeps failing, the error is logged again after this many retries.
 const RETRIES_PER_LOG_LINE: u32 = 60;
+/// Interval at which an idle thread checks whether the encryption key has changed.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the thread that writes the Raft log. The thread exits when the returned sender is dropped. After each batch
 /// of writes, it sends the batch's last sequence number to the `written` channel. No write is reported twice.
@@ -40,7 +42,21 @@ fn run(
     written: &UnboundedSender<u64>,
     shared: &DriverShared,
 ) {
-    while let Ok(first) = queue.recv() {
+    let mut has_key_error = false;
+    loop {
+        let next = queue.recv_timeout(KEY_CHECK_INTERVAL);
+        let error = store.follow_key().err();
+        if let Some(error) = error.as_ref().filter(|_| !has_key_error) {
+            tracing::error!(
+                "{error}: the file may still need its earlier encryption key. Retrying every second"
+            );
+        }
+        has_key_error = error.is_some();
+        let first = match next {
+            Ok(first) => first,
+            Err(mpsc::RecvTimeoutError::Timeout) => continue,
+            Err(mpsc::RecvTimeoutError::Disconnected) => return,
+        };
         let mut batch = vec![first];
         while batch.len() < MAX_BATCH_WRITES
             && let Ok(next) = queue.try_recv()

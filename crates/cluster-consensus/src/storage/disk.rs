@@ -7,26 +7,30 @@
 //!              "snapshot"       -> crc32c, proto::Snapshot
 //! ```
 //!
+//! With a [`RecordCipher`], the bytes after the CRC are encrypted.
+//!
 //! Must not know: Raft.
 
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use crc::{CRC_32_ISCSI, Crc};
 use prost::Message;
 use redb::{
-    Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageError, Table,
-    TableDefinition,
+    CompactionMode, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageError,
+    Table, TableDefinition,
 };
 
-use super::{Store, StoreError, guard};
+use super::{RecordCipher, Store, StoreError, guard};
 use crate::engine::{Persist, Restored};
 use crate::proto;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const KEPT: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("kept");
+const FILLER: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("filler");
 const META: &str = "meta";
 const HARD_STATE: &str = "hard state";
 const SNAPSHOT: &str = "snapshot";
@@ -35,12 +39,24 @@ static CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 
 /// Database cache size, in bytes. It is small because the log is read only at startup.
 const CACHE_BYTES: usize = 4 << 20;
+/// The size of redb's pages, in bytes.
+const PAGE_BYTES: u64 = 4096;
+/// A value that needs a page of its own.
+const FILLER_VALUE: &[u8] = &[0; 3000];
+
+type Cipher<'a> = Option<&'a dyn RecordCipher>;
 
 /// An on-disk store. Only one process can have the file open at a time.
 pub struct DiskStore {
     path: PathBuf,
     /// The open database, or `None` after an error. The next write reopens the file.
     database: Option<Database>,
+    cipher: Option<Arc<dyn RecordCipher>>,
+    /// True once all records are known to use the key `key_id`.
+    has_one_key: bool,
+    key_id: Option<String>,
+    /// True if free pages may hold records with an earlier key, or with none.
+    has_remains: bool,
 }
 
 impl DiskStore {
@@ -53,6 +69,10 @@ impl DiskStore {
         let mut store = Self {
             path: path.to_owned(),
             database: None,
+            cipher: None,
+            has_one_key: false,
+            key_id: None,
+            has_remains: false,
         };
         store.guarded(|store| {
             store.database()?;
@@ -73,6 +93,12 @@ impl DiskStore {
             Contents::Nothing => Err(StoreError::Damaged("the file is empty".to_owned())),
             Contents::Database | Contents::Foreign => Self::open(path),
         }
+    }
+
+    /// Makes the store encrypt and decrypt its records with `cipher`.
+    #[must_use]
+    pub fn with_cipher(self, cipher: Option<Arc<dyn RecordCipher>>) -> Self {
+        Self { cipher, ..self }
     }
 
     /// Runs `work` on the database and converts a panic into an error. Any error closes the database, so the next
@@ -139,6 +165,7 @@ impl DiskStore {
 
     fn write_batch(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
         let mut write = self.database()?.begin_write().map_err(failed)?;
+        self.has_one_key &= self.cipher.as_ref().and_then(|cipher| cipher.key_id()) == self.key_id;
         if !batch.iter().any(|persist| persist.sync) {
             write.set_durability(Durability::None).map_err(failed)?;
         }
@@ -146,7 +173,7 @@ impl DiskStore {
             let mut log = write.open_table(LOG).map_err(failed)?;
             let mut kept = write.open_table(KEPT).map_err(failed)?;
             for persist in batch {
-                perform(persist, &mut log, &mut kept)?;
+                perform(self.cipher.as_deref(), persist, &mut log, &mut kept)?;
             }
         }
         write.commit().map_err(failed)
@@ -156,19 +183,61 @@ impl DiskStore {
         let read = self.database()?.begin_read().map_err(failed)?;
         let kept = read.open_table(KEPT).map_err(failed)?;
         let log = read.open_table(LOG).map_err(failed)?;
+        let cipher = self.cipher.as_deref();
         let mut restored = Restored {
-            meta: get::<proto::NodeMeta>(&kept, META)?,
-            hard_state: get::<proto::HardState>(&kept, HARD_STATE)?,
-            snapshot: get::<proto::Snapshot>(&kept, SNAPSHOT)?,
+            meta: get::<proto::NodeMeta>(cipher, &kept, META)?,
+            hard_state: get::<proto::HardState>(cipher, &kept, HARD_STATE)?,
+            snapshot: get::<proto::Snapshot>(cipher, &kept, SNAPSHOT)?,
             entries: Vec::new(),
             file_id: file_id(&self.path).map_err(failed)?,
         };
         for record in log.iter().map_err(failed)? {
             let (index, bytes) = record.map_err(failed)?;
             let name = format!("entry {}", index.value());
-            restored.entries.push(unseal(&name, bytes.value())?);
+            restored.entries.push(unseal(cipher, &name, bytes.value())?);
         }
         Ok(restored)
+    }
+
+    /// Rewrites the records that do not use the key `self.key_id`. The file stays the same, because a new one would count
+    /// as a copy.
+    fn rewrite_records(&mut self, cipher: &dyn RecordCipher) -> Result<(), StoreError> {
+        let read = self.database()?.begin_read().map_err(failed)?;
+        let write = self.database()?.begin_write().map_err(failed)?;
+        let rewritten = rewrite_table(cipher, self.key_id.as_deref(), &read, &write, LOG)?
+            + rewrite_table(cipher, self.key_id.as_deref(), &read, &write, KEPT)?;
+        drop(read);
+        if rewritten == 0 {
+            return write.abort().map_err(failed);
+        }
+        self.has_remains = true;
+        write.commit().map_err(failed)
+    }
+
+    /// Overwrites the free pages, by filling the file with zeros and removing them again.
+    fn overwrite_free_pages(&mut self) -> Result<(), StoreError> {
+        self.compact()?;
+        let pages = std::fs::metadata(&self.path).map_err(failed)?.len() / PAGE_BYTES;
+        let write = self.database()?.begin_write().map_err(failed)?;
+        let mut filler = write.open_table(FILLER).map_err(failed)?;
+        for page in 0..pages {
+            filler.insert(page, FILLER_VALUE).map_err(failed)?;
+        }
+        drop(filler);
+        write.commit().map_err(failed)?;
+        let write = self.database()?.begin_write().map_err(failed)?;
+        write.delete_table(FILLER).map_err(failed)?;
+        write.commit().map_err(failed)?;
+        self.compact()
+    }
+
+    fn compact(&mut self) -> Result<(), StoreError> {
+        self.database()?;
+        let compacted = self
+            .database
+            .as_mut()
+            .map(|database| database.compact(CompactionMode::Balanced));
+        compacted.transpose().map(drop).map_err(failed)
     }
 }
 
@@ -180,6 +249,52 @@ impl Store for DiskStore {
     fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
         self.guarded(|store| store.write_batch(batch))
     }
+
+    fn follow_key(&mut self) -> Result<(), StoreError> {
+        let Some(cipher) = self.cipher.clone() else {
+            return Ok(());
+        };
+        let key_id = cipher.key_id();
+        if !self.has_one_key || key_id != self.key_id {
+            (self.has_one_key, self.key_id) = (false, key_id);
+            self.guarded(|store| store.rewrite_records(&*cipher))?;
+            self.has_one_key = true;
+        }
+        if self.has_remains {
+            self.guarded(Self::overwrite_free_pages)?;
+            self.has_remains = false;
+            match &self.key_id {
+                Some(id) => tracing::info!("The cluster-config-file is now encrypted with key {id}"),
+                None => tracing::info!("The cluster-config-file is no longer encrypted"),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Encrypts the records of `table` again that do not use the key `key_id`. Returns their number.
+fn rewrite_table<K: redb::Key + 'static>(
+    cipher: &dyn RecordCipher,
+    key_id: Option<&str>,
+    read: &redb::ReadTransaction,
+    write: &redb::WriteTransaction,
+    table: TableDefinition<'_, K, &'static [u8]>,
+) -> Result<usize, StoreError> {
+    let old = read.open_table(table).map_err(failed)?;
+    let mut new = write.open_table(table).map_err(failed)?;
+    let mut count = 0;
+    for record in old.iter().map_err(failed)? {
+        let (name, bytes) = record.map_err(failed)?;
+        let (plain, used) = cipher
+            .decrypt(checked("a record", bytes.value())?)
+            .map_err(failed)?;
+        if used.as_deref() != key_id {
+            let stored = with_checksum(&cipher.encrypt(plain).map_err(failed)?);
+            new.insert(name.value(), stored.as_slice()).map_err(failed)?;
+            count += 1;
+        }
+    }
+    Ok(count)
 }
 
 /// Returns a number that stays the same for the life of a file, and differs for a copy. It combines the inode number
@@ -241,6 +356,7 @@ fn set_aside(path: &Path) -> std::io::Result<()> {
 }
 
 fn perform(
+    cipher: Cipher<'_>,
     persist: &Persist,
     log: &mut Table<'_, u64, &'static [u8]>,
     kept: &mut Table<'_, &'static str, &'static [u8]>,
@@ -252,14 +368,16 @@ fn perform(
         log.retain(|_, _| false).map_err(failed)?;
     }
     if let Some(meta) = &persist.meta {
-        kept.insert(META, seal(meta).as_slice()).map_err(failed)?;
+        kept.insert(META, seal(cipher, meta)?.as_slice())
+            .map_err(failed)?;
     }
     if let Some(hard_state) = &persist.hard_state {
-        kept.insert(HARD_STATE, seal(hard_state).as_slice())
+        kept.insert(HARD_STATE, seal(cipher, hard_state)?.as_slice())
             .map_err(failed)?;
     }
     if let Some(snapshot) = &persist.snapshot {
-        kept.insert(SNAPSHOT, seal(snapshot).as_slice()).map_err(failed)?;
+        kept.insert(SNAPSHOT, seal(cipher, snapshot)?.as_slice())
+            .map_err(failed)?;
     }
     if persist.compact_to > 0 {
         log.retain_in(..persist.compact_to, |_, _| false)
@@ -268,7 +386,8 @@ fn perform(
     if let Some(first) = persist.entries.first() {
         log.retain_in(first.index.., |_, _| false).map_err(failed)?;
         for entry in &persist.entries {
-            log.insert(entry.index, seal(entry).as_slice()).map_err(failed)?;
+            log.insert(entry.index, seal(cipher, entry)?.as_slice())
+                .map_err(failed)?;
         }
     }
     Ok(())
@@ -288,30 +407,44 @@ fn failed(error: impl std::fmt::Display) -> StoreError {
     StoreError::Database(error.to_string())
 }
 
-fn seal(message: &impl Message) -> Vec<u8> {
-    let mut bytes = vec![0; 4];
-    message.encode(&mut bytes).expect("a vector grows");
-    let checksum = CHECKSUM.checksum(&bytes[4..]);
-    bytes[..4].copy_from_slice(&checksum.to_le_bytes());
-    bytes
+fn seal(cipher: Cipher<'_>, message: &impl Message) -> Result<Vec<u8>, StoreError> {
+    let mut body = message.encode_to_vec();
+    if let Some(cipher) = cipher {
+        body = cipher.encrypt(body).map_err(failed)?;
+    }
+    Ok(with_checksum(&body))
 }
 
-fn unseal<M: Message + Default>(name: &str, bytes: &[u8]) -> Result<M, StoreError> {
-    let (checksum, body) = bytes
-        .split_at_checked(4)
-        .ok_or_else(|| StoreError::Damaged(name.to_owned()))?;
-    if checksum != CHECKSUM.checksum(body).to_le_bytes() {
-        return Err(StoreError::Damaged(name.to_owned()));
+fn with_checksum(body: &[u8]) -> Vec<u8> {
+    [&CHECKSUM.checksum(body).to_le_bytes()[..], body].concat()
+}
+
+fn unseal<M: Message + Default>(cipher: Cipher<'_>, name: &str, bytes: &[u8]) -> Result<M, StoreError> {
+    let body = checked(name, bytes)?;
+    let decoded = match cipher {
+        Some(cipher) => M::decode(&cipher.decrypt(body).map_err(failed)?.0[..]),
+        None => M::decode(body),
+    };
+    decoded.map_err(|_| StoreError::Damaged(name.to_owned()))
+}
+
+/// Verifies the CRC of a record, and returns the bytes after it.
+fn checked<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a [u8], StoreError> {
+    match bytes.split_at_checked(4) {
+        Some((checksum, body)) if checksum == CHECKSUM.checksum(body).to_le_bytes() => Ok(body),
+        Some(_) | None => Err(StoreError::Damaged(name.to_owned())),
     }
-    M::decode(body).map_err(|_| StoreError::Damaged(name.to_owned()))
 }
 
 fn get<M: Message + Default>(
+    cipher: Cipher<'_>,
     kept: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &str,
 ) -> Result<Option<M>, StoreError> {
     let record = kept.get(name).map_err(failed)?;
-    record.map(|bytes| unseal(name, bytes.value())).transpose()
+    record
+        .map(|bytes| unseal(cipher, name, bytes.value()))
+        .transpose()
 }
 
 #[cfg(test)]
@@ -412,7 +545,7 @@ mod tests {
             boot: 7,
             ..Default::default()
         };
-        let mut bytes = seal(&meta);
+        let mut bytes = seal(None, &meta).unwrap();
         bytes[4] ^= 1;
         let write = disk.database().unwrap().begin_write().unwrap();
         write

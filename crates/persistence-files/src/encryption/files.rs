@@ -68,6 +68,35 @@ impl EncryptedFs {
         self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Encrypts a record of another file like a small file of its own. Returns it unchanged if encryption is off.
+    ///
+    /// # Errors
+    /// Returns an error if the OS random number generator fails.
+    pub fn encrypt_record(&self, record: Vec<u8>) -> io::Result<Vec<u8>> {
+        let Some(keys) = self.keys() else {
+            return Ok(record);
+        };
+        let mut writer = EncryptWriter::begin(Vec::new(), &keys)?;
+        writer.write_all(&record)?;
+        writer.finish()
+    }
+
+    /// Reverses [`Self::encrypt_record`]. Also returns the ID of the key, if the record was encrypted.
+    ///
+    /// # Errors
+    /// Returns an error if the record is damaged, or its key was never set.
+    pub fn decrypt_record(&self, stored: &[u8]) -> io::Result<(Vec<u8>, Option<String>)> {
+        if !is_encrypted(stored) {
+            return Ok((stored.to_vec(), None));
+        }
+        let keys = self.known_keys();
+        let mut reader =
+            DecryptReader::with_segment(stored, keys.as_ref(), AllowedEnd::Marked, BLOCKS_PER_SEGMENT)?;
+        let mut record = Vec::new();
+        reader.read_to_end(&mut record)?;
+        Ok((record, Some(reader.key_id().to_owned())))
+    }
+
     fn written(&self) -> MutexGuard<'_, HashMap<PathBuf, KeyRing>> {
         // Ignore lock poisoning. Every update is a single operation, so a panic cannot leave the map inconsistent.
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
