@@ -16,6 +16,7 @@ mod reshard;
 mod rights;
 mod shape;
 mod single_node;
+mod slow_nodes;
 mod takeover;
 mod tool;
 mod torture;
