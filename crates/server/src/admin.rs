@@ -84,9 +84,10 @@ impl AdminBackend for Server {
         let (view, plane, routing) = (cluster.view(), cluster.plane(), &cluster.routing);
         let lacks_owner =
             view.state.assigned() == 0 || routing.is_up(config, &view) && !routing.is_ok(config, &view);
+        let needs_no_other_shard = view.has_one_owner() && view.may_serve(0) && plane.is_lease_valid();
         let reason = if is_shutting_down(engine) {
             SHUTTING_DOWN
-        } else if plane.silent_ms() > ISOLATED_FAILOVER_TIMES * plane.failover_ms() {
+        } else if plane.silent_ms() > ISOLATED_FAILOVER_TIMES * plane.failover_ms() && !needs_no_other_shard {
             "This node has no contact with a Raft leader."
         } else if lacks_owner {
             CLUSTER_DOWN

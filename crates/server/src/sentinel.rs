@@ -73,12 +73,10 @@ pub fn is_in_contact(cluster: &Cluster) -> bool {
 }
 
 /// Returns the node that clients should use, and its group: the owner of slot 0 or, while that is down, another primary
-/// with slots. Returns `None` if there is no such node, or if `view` may be stale.
+/// with slots. Returns `None` if there is no such node. Without a leader, `view` may be stale, so this node can only name
+/// itself, while it has its leases.
 pub fn primary<'v>(cluster: &Cluster, view: &'v View) -> Option<(&'v Node, &'v NodeGroup)> {
-    if !is_in_contact(cluster) {
-        return None;
-    }
-    let (state, plane) = (&view.state, cluster.plane());
+    let (state, plane, is_in_contact) = (&view.state, cluster.plane(), is_in_contact(cluster));
     let others = state
         .node_groups
         .values()
@@ -87,7 +85,7 @@ pub fn primary<'v>(cluster: &Cluster, view: &'v View) -> Option<(&'v Node, &'v N
         let node = state.nodes.get(&group.primary)?;
         let is_up = match node.id == view.me {
             true => plane.is_lease_valid(),
-            false => !plane.peer(node.id).failed,
+            false => is_in_contact && !plane.peer(node.id).failed,
         };
         let has_port = node.endpoint.standalone_port != 0 || node.endpoint.standalone_tls_port != 0;
         (is_up && has_port).then_some((node, group))
