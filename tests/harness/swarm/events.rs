@@ -179,8 +179,7 @@ impl Run<'_> {
         let is_primary = layout.shard_of(node).is_some_and(|shard| shard.primary == node);
         let hands_over = self.shared.has("cluster replicas three-nodes")
             && events.endings.get(&node) == Some(&Ending::Shutdown);
-        let is_needed = is_primary || layout.leader == Some(node);
-        events.causes.contains(&Cause::OtherStep) || (is_needed && !hands_over)
+        events.causes.contains(&Cause::OtherStep) || (is_primary && !hands_over)
     }
 
     /// Translates the episode into the failures of a shard, and returns the largest loss that they permit.

@@ -11,7 +11,7 @@ use super::Equipment::{Cgroups, Clocks, Disks, Hosts, Tracer};
 use super::StepKind;
 use crate::cluster::machines::RemainingFiles;
 use crate::namespaces::Network;
-use crate::swarm::findings::Cause;
+use crate::swarm::findings::{Cause, Check};
 use crate::swarm::loss::Ending;
 use crate::swarm::run::Run;
 use crate::swarm::scenario::Step;
@@ -31,12 +31,15 @@ pub(super) const TOLERATED: &[&str] = &[
 /// The faults that leave every node running. The cluster must keep serving under any number of them.
 pub(super) const SLOWNESS: &[&str] = &[
     "pauses",
+    "pause-others",
     "throttle-all",
     "slow-disk",
     "slow-disks",
     "slow-links",
     "bus-flood",
 ];
+/// Limits a pause of the control plane, and the wait for service after it, to well below `cluster-node-timeout`.
+const MAX_CONTROL_PLANE_PAUSE: Duration = Duration::from_secs(5);
 /// Number of connections that a flood has open at a time.
 const FLOOD_CONNECTIONS: usize = 400;
 
@@ -59,6 +62,8 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
     .weight(3),
     // The members of a shard pause one after the other: each replica for twice the step's time, then the primary for that time.
     StepKind::new("pauses", "", Shard, pause_each).weight(3),
+    // All nodes outside the shard pause for the step's time, which may leave no majority. The shard must keep serving.
+    StepKind::new("pause-others", "cluster shards", Shard, pause_others).weight(2),
     // The node gets 2 % of a core.
     StepKind::new("throttle", "", Node, |run, _, node| {
         impair(run, node, |run| {
@@ -265,6 +270,41 @@ fn pause_each(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
         }
     }
     Ok(is_possible)
+}
+
+fn pause_others(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
+    let shard = run.layout.shard(step.shard);
+    let (primary, members) = (shard.primary, shard.members());
+    if !run.events.steps.is_empty() {
+        return Ok(false);
+    }
+    let mut others = run.nodes();
+    others.retain(|node| !members.contains(node));
+    for node in &others {
+        run.hit(*node, None);
+        run.machines.cluster.stop(*node)?;
+    }
+    std::thread::sleep(Duration::from_millis(step.ms).min(MAX_CONTROL_PLANE_PAUSE));
+    // A role lease may be late for a moment, so one good answer is enough.
+    let began = Instant::now();
+    let serves = || {
+        run.info(primary, "CLUSTER INFO")
+            .is_ok_and(|info| info.get("cluster_state") == "ok")
+    };
+    while !serves() {
+        if began.elapsed() >= MAX_CONTROL_PLANE_PAUSE {
+            let symptom = "a whole shard stops serving without a majority";
+            run.shared
+                .suspect(Check::Ending, symptom, format!("node {primary}"), &[]);
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    for node in others {
+        run.machines.cluster.resume(node)?;
+        run.events.down.remove(&node);
+    }
+    Ok(true)
 }
 
 fn slow_disk(run: &mut Run<'_>, step: &Step, node: usize, calls: &str) -> Result<bool> {
