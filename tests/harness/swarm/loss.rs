@@ -144,22 +144,32 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_failovers_permits_the_same_losses() {
-        let rows = rows("## Failover");
-        assert_eq!(rows.len(), 5);
-        let lost = |was_replica_in_sync| Failure::PrimaryFailed {
+    fn the_table_of_losses_permits_the_same_losses() {
+        let primary_lost = |was_replica_in_sync| Failure::PrimaryFailed {
             ending: Some(Ending::FilesLost),
             was_replica_in_sync,
             stayed_away: true,
         };
-        for row in rows {
-            let is_safe = |failure| protection(row[0]).permitted_loss(failure) == Loss::None;
-            if row[0].contains("without FORCE") {
-                assert_eq!(is_safe(Failure::PlannedFailover), row[1] == "always", "{row:?}");
-            } else {
-                assert_eq!(is_safe(lost(true)), row[1].starts_with("always"), "{row:?}");
-                assert_eq!(is_safe(lost(false)), row[1] == "always", "{row:?}");
-            }
+        // For each row: the settings in which it loses writes, and its failure.
+        let cases = [
+            ("cluster", Failure::AllCopiesEnded(Ending::PowerLoss)),
+            ("cluster", primary_lost(false)),
+            ("cluster `replication-acks none`", primary_lost(true)),
+            ("cluster", Failure::ForcedFailover),
+        ];
+        let rows = rows("## When an acknowledged write can be lost");
+        assert_eq!(rows.len(), cases.len());
+        for (row, (settings, failure)) in rows.iter().zip(cases) {
+            assert_ne!(
+                protection(settings).permitted_loss(failure),
+                Loss::None,
+                "{row:?}"
+            );
+            let remaining = protection(&format!("cluster {}", row[2])).permitted_loss(failure);
+            assert_eq!(remaining == Loss::None, row[2].contains('`'), "{row:?}");
+        }
+        for failure in [Failure::PlannedFailover, primary_lost(true)] {
+            assert_eq!(protection("cluster").permitted_loss(failure), Loss::None);
         }
     }
 }
