@@ -161,6 +161,11 @@ fn a_shape_with_two_replicas_acknowledges_no_write_with_one_copy() -> Result<()>
         nodes[replica].ok("CONFIG SET masteruser unknown masterauth wrong")?;
         nodes[replica].call(&["CLIENT", "KILL", "TYPE", "master"])?;
     }
+    wait_until("both links are closed", || {
+        Ok(nodes[SOURCE]
+            .text(&["INFO", "replication"])?
+            .contains("connected_slaves:0"))
+    })?;
     wait_until("writes are refused", || {
         // The first write gets no reply, because its outcome is unknown.
         let reply = nodes[SOURCE].call(&["SET", "k", "v"]).ok();
