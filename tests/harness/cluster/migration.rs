@@ -57,11 +57,29 @@ impl Cluster {
         migration(&mut self.nodes[node].connect()?, name)
     }
 
-    /// Waits until a migration ends and returns its final state.
+    /// Waits until a migration ends and returns its final state. After a success, also waits until the source and the
+    /// target know of it, if they run. Each node applies the commit at its own time.
     ///
     /// # Errors
     /// Fails if the wait times out.
     pub fn wait_for_migration(&self, node: usize, name: &str) -> Result<String> {
+        let row = self.wait_for_final_row(node, name)?;
+        if row["state"] == "success" {
+            for (index, other) in self.nodes.iter().enumerate() {
+                let takes_part = other.id == row["source_node"] || other.id == row["target_node"];
+                if takes_part && other.server.is_some() && !other.stopped {
+                    wait_until("the source and the target know of the success", || {
+                        let row = self.migration(index, name)?;
+                        Ok(row.is_some_and(|row| row["state"] == "success"))
+                    })
+                    .with_context(|| other.log())?;
+                }
+            }
+        }
+        Ok(row["state"].clone())
+    }
+
+    fn wait_for_final_row(&self, node: usize, name: &str) -> Result<BTreeMap<String, String>> {
         let server = self.nodes[node].server()?;
         let mut client = server.connect()?;
         let mut last = String::new();
@@ -69,7 +87,7 @@ impl Cluster {
             let row = migration(&mut client, name)?.context("it is forgotten")?;
             last = format!("{row:?}");
             let has_ended = matches!(row["state"].as_str(), "success" | "failed" | "cancelled");
-            Ok(has_ended.then(|| row["state"].clone()))
+            Ok(has_ended.then_some(row))
         })
         .with_context(|| format!("{last}\n{}", server.log()))
     }
