@@ -6,6 +6,7 @@ mod bus;
 mod cluster_wide;
 mod dropping_data;
 mod faults;
+mod forks;
 mod lifecycle;
 mod new_shard;
 mod node_reports;

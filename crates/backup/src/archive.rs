@@ -256,7 +256,7 @@ impl Archiver {
 
     fn open_store(&self) -> Result<Arc<dyn BackupStore>> {
         let (options, mut open) = (
-            StoreOptions::configured(&self.replication.engine.config)?,
+            StoreOptions::configured(&self.replication.engine)?,
             self.store.lock(),
         );
         if let Some((_, store)) = open.as_ref().filter(|(known, _)| *known == options) {

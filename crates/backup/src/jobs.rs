@@ -148,7 +148,7 @@ impl Backups {
         }
         Ok(BackupJob(Box::new(move || {
             let _listing = listing;
-            let store = store::configured(&engine.config)?;
+            let store = store::configured(&engine)?;
             let names = catalog::names(&*store)?;
             let rows = names
                 .iter()
@@ -319,7 +319,7 @@ impl Backups {
 impl BackupGuard {
     fn back_up(&self, name: &str, time: i64, cause: BackupCause) -> Result<i64> {
         let config = &self.backups.engine.config;
-        let store = &*store::configured(config)?;
+        let store = &*store::configured(&self.backups.engine)?;
         // Skip a scheduled backup if the store already has one from the current interval. Ask the store, because this
         // node does not know about backups from before a restart or a failover.
         if let BackupCause::Schedule { interval_s } = cause
@@ -356,7 +356,7 @@ impl BackupGuard {
     }
 
     fn verify(&self, name: Option<&str>) -> Result<i64> {
-        let store = &*store::configured(&self.backups.engine.config)?;
+        let store = &*store::configured(&self.backups.engine)?;
         let manifest = match name {
             Some(name) => catalog::named(store, name)?,
             None => catalog::newest(store, |_| true)?

@@ -181,7 +181,7 @@ impl BackupPart {
 
     fn run(&self, replication: &Replication) -> Result<BackupFile> {
         let _buffers = in_flight::reserve(WORK_BUFFER_BYTES);
-        let store = store::configured(&replication.engine.config)?;
+        let store = store::configured(&replication.engine)?;
         // Refuse to overwrite a file. If the store is unreachable, this check fails before any snapshot is started.
         if store
             .files(&self.backup)?

@@ -8,7 +8,9 @@ mod directory;
 use std::io::Read;
 use std::path::PathBuf;
 
+use holdfast_cluster_state::state::ForkName;
 use holdfast_config::Config;
+use holdfast_engine::Engine;
 
 use crate::error::{Result, failed};
 
@@ -48,11 +50,16 @@ pub struct StoreOptions {
     /// The access key and the secret key.
     #[arg(skip)]
     s3_credentials: Option<[String; 2]>,
+    /// A fork has a folder of its own in the destination, which it may have inherited from its original. It would
+    /// otherwise replace and delete the original's backups and log archive.
+    #[arg(skip)]
+    fork: Option<ForkName>,
 }
 
 impl StoreOptions {
     /// Reads the `backup-*` directives.
-    pub fn configured(config: &Config) -> Result<Self> {
+    pub fn configured(engine: &Engine) -> Result<Self> {
+        let (config, view) = (&engine.config, engine.routing.get().map(|routing| routing.view()));
         let credentials = [config.backup_s3_access_key(), config.backup_s3_secret_key()]
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         Ok(Self {
@@ -61,20 +68,28 @@ impl StoreOptions {
             s3_region: config.backup_s3_region(),
             s3_ca_cert_file: non_empty(config.backup_s3_ca_cert_file()).map(Into::into),
             s3_credentials: Some(credentials).filter(|[key, _]| !key.is_empty()),
+            fork: view.and_then(|view| view.state.fork.as_ref().map(|fork| fork.name.clone())),
         })
     }
 
     pub fn open(&self) -> Result<Box<dyn BackupStore>> {
-        Ok(match self.destination.split_once("://") {
-            Some((scheme, location)) => Box::new(cloud::CloudStore::new(scheme, location, self)?),
-            None => Box::new(directory::DirectoryStore::new((&self.destination).into())?),
+        let folder = self.fork.as_ref().map(|name| format!("fork-{name}"));
+        let directory = || directory::DirectoryStore::new((&self.destination).into());
+        Ok(match (self.destination.split_once("://"), folder) {
+            (Some((scheme, location)), None) => Box::new(cloud::CloudStore::new(scheme, location, self)?),
+            (Some((scheme, location)), Some(folder)) => {
+                let location = format!("{}/{folder}", location.trim_end_matches('/'));
+                Box::new(cloud::CloudStore::new(scheme, &location, self)?)
+            }
+            (None, None) => Box::new(directory()?),
+            (None, Some(folder)) => Box::new(directory()?.inner(&folder)?),
         })
     }
 }
 
 /// Opens the store that the `backup-*` directives describe.
-pub fn configured(config: &Config) -> Result<Box<dyn BackupStore>> {
-    StoreOptions::configured(config)?.open()
+pub fn configured(engine: &Engine) -> Result<Box<dyn BackupStore>> {
+    StoreOptions::configured(engine)?.open()
 }
 
 pub fn destination(config: &Config) -> Result<String> {

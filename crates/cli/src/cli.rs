@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser};
+use holdfast_cluster_state::state::ForkName;
 
 use crate::cluster::ClusterTool;
 use crate::demo::DemoOptions;
@@ -30,6 +31,8 @@ pub enum Tool {
     GenerateKey(GenerateKey),
     /// Recover the cluster from this node's Raft log after a majority of the voting nodes is permanently lost.
     RecoverCluster(RecoverCluster),
+    /// Turn copies of a cluster's nodes into a cluster of their own, which never talks to the original.
+    ForkCluster(ForkCluster),
     /// Check whether a server is ready to serve requests. Exit with code 0 if it is.
     Healthcheck(Healthcheck),
     /// Print a completion script for a shell.
@@ -109,6 +112,20 @@ pub struct RecoverCluster {
     pub key_file: Option<PathBuf>,
     /// The node's cluster-config-file. The node must be stopped.
     pub file: PathBuf,
+}
+
+/// The arguments of the `fork-cluster` subcommand.
+#[derive(Debug, Args)]
+pub struct ForkCluster {
+    /// The name of the new cluster. Give the same name to all its nodes, and a new one to each set of copies.
+    #[arg(long)]
+    pub name: ForkName,
+    /// The key file, if the nodes have an encryption-key-file.
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// The cluster-config-file of each copy on this machine. The copies must be stopped.
+    #[arg(required = true)]
+    pub files: Vec<PathBuf>,
 }
 
 /// The arguments of the `healthcheck` subcommand.

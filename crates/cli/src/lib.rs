@@ -8,6 +8,7 @@
 //! | `completions SHELL`, `man-pages DIRECTORY` | [`manual`] |
 //! | `cluster SUBCOMMAND` | [`cluster`] |
 //! | `demo` | [`demo`] |
+//! | `fork-cluster --name NAME FILE...` | [`fork_cluster`] |
 //! | `healthcheck` | [`healthcheck`] |
 //! | `recover-cluster FILE` | [`recover_cluster`] |
 //!
@@ -25,6 +26,7 @@ mod cluster;
 mod convert;
 mod demo;
 mod files;
+mod fork_cluster;
 mod healthcheck;
 mod log_keys;
 mod manual;
@@ -52,6 +54,7 @@ pub const TOOLS: &[&str] = &[
     "demo",
     "encrypt",
     "decrypt",
+    "fork-cluster",
     "generate-key",
     "healthcheck",
     "recover-cluster",
@@ -90,6 +93,7 @@ pub fn run(args: &[OsString], parts: fn() -> ManualParts) -> Option<ExitCode> {
         Tool::Decrypt(options) => convert::decrypt(&options, &mut out),
         Tool::GenerateKey(options) => convert::generate_key(&options, &mut out),
         Tool::RecoverCluster(options) => recover_cluster::run(&options, &mut out),
+        Tool::ForkCluster(options) => fork_cluster::run(&options, &mut out),
         Tool::Healthcheck(options) => healthcheck::run(&options, &mut out),
     };
     let done = done.and_then(|good| out.flush().map(|()| good).map_err(|e| e.to_string()));

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster_consensus::engine::{self, StoredStateSummary};
+use holdfast_cluster_consensus::engine::{self, Restored, StoredStateSummary};
 use holdfast_cluster_consensus::storage::{DiskStore, RecordCipher, Store, StoreError};
 use holdfast_cluster_state::state::Node;
 use holdfast_persistence_files::encryption::EncryptedFs;
@@ -43,27 +43,73 @@ impl RecordCipher for GivenKeys {
     }
 }
 
+/// The open `cluster-config-file` of a node that does not run.
+pub struct StoppedNode {
+    pub store: DiskStore,
+    pub restored: Restored,
+    pub summary: StoredStateSummary,
+}
+
+impl StoppedNode {
+    /// Opens and reads the file.
+    ///
+    /// # Errors
+    /// Returns an error if the file is in use or cannot be read.
+    pub fn open(file: &Path, key_file: Option<&Path>) -> Result<Self, String> {
+        if !file.is_file() {
+            return Err(format!(
+                "{}: no such file; it is named by cluster-config-file",
+                file.display()
+            ));
+        }
+        let shown = file.display();
+        let store = DiskStore::open_existing(file).map_err(|error| match error {
+            StoreError::InUse => format!("{shown}: {error}: the node is running, stop it first"),
+            error => format!("{shown}: {error}"),
+        })?;
+        let keys = GivenKeys(files::file_system(key_file)?);
+        let mut store = store.with_cipher(Some(Arc::new(keys)));
+        let restored = store.load().map_err(|error| format!("{shown}: {error}"))?;
+        let summary = engine::describe(&restored).map_err(|error| format!("{shown}: {error}"))?;
+        Ok(Self {
+            store,
+            restored,
+            summary,
+        })
+    }
+}
+
+/// Copies `file` to its name plus `suffix`, and returns that path.
+///
+/// # Errors
+/// Returns an error if the copy exists already or cannot be written.
+pub fn keep_original(file: &Path, suffix: &str) -> Result<PathBuf, String> {
+    let copy = with_suffix(file, suffix);
+    if copy.exists() {
+        return Err(format!("{} already exists: remove it first", copy.display()));
+    }
+    std::fs::copy(file, &copy).map_err(|error| format!("{}: {error}", copy.display()))?;
+    Ok(copy)
+}
+
 /// Prints a report, and performs the recovery if confirmed. Returns `true` if the node can be started.
 ///
 /// # Errors
 /// Returns an error if the file is in use or cannot be read or written.
 pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String> {
     let file = &options.file;
-    if !file.is_file() {
+    let shown = file.display();
+    let StoppedNode {
+        mut store,
+        restored,
+        summary: kept,
+    } = StoppedNode::open(file, options.key_file.as_deref())?;
+    if kept.is_copy && !kept.state.is_forming_fork() {
         return Err(format!(
-            "{}: no such file; it is named by cluster-config-file",
-            file.display()
+            "{shown} is a copy, and a recovery from it would displace the original cluster if that still runs. Recover \
+             from a node that has its own file. If there is none, run 'holdfast fork-cluster' on all copies"
         ));
     }
-    let shown = file.display();
-    let store = DiskStore::open_existing(file).map_err(|error| match error {
-        StoreError::InUse => format!("{shown}: {error}: the node is running, stop it first"),
-        error => format!("{shown}: {error}"),
-    })?;
-    let keys = GivenKeys(files::file_system(options.key_file.as_deref())?);
-    let mut store = store.with_cipher(Some(Arc::new(keys)));
-    let restored = store.load().map_err(|error| format!("{shown}: {error}"))?;
-    let kept = engine::describe(&restored).map_err(|error| format!("{shown}: {error}"))?;
     let voters: Vec<&Node> = kept.state.voters().collect();
     let others: Vec<&Node> = voters
         .iter()
@@ -105,11 +151,7 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
         )?;
         return Ok(false);
     }
-    let copy = with_suffix(file, ".before-recovery");
-    if copy.exists() {
-        return Err(format!("{} already exists: remove it first", copy.display()));
-    }
-    std::fs::copy(file, &copy).map_err(|error| format!("{}: {error}", copy.display()))?;
+    let copy = keep_original(file, ".before-recovery")?;
     let recovered = engine::recover_alone(restored).map_err(|error| format!("{shown}: {error}"))?;
     store
         .replace(recovered)

@@ -226,6 +226,8 @@ pub mod recovery {
         pub has_leader: bool,
         #[prost(bool, tag = "4")]
         pub abstains: bool,
+        #[prost(bool, tag = "90")]
+        pub is_copy: bool,
     }
     /// Tells the receiver to become the only voter.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1007,6 +1009,11 @@ pub struct State {
     /// as far as the snapshot's author knew; not part of the replicated state
     #[prost(message, repeated, tag = "45")]
     pub losses: ::prost::alloc::vec::Vec<state::Loss>,
+    /// empty unless the cluster was made from copies of another
+    #[prost(string, tag = "90")]
+    pub fork_name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "91")]
+    pub is_forming_fork: bool,
 }
 /// Nested message and enum types in `State`.
 pub mod state {

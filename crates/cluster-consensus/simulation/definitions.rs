@@ -31,7 +31,7 @@ impl DefinitionWrites {
         for (number, token) in self.0.iter().enumerate() {
             let expected = match world.answers.get(token) {
                 Some(Ok(_)) if world.agreed_in.get(token) == Some(&state.cluster) => 1,
-                Some(Err(ProposeError::Rejected(_) | ProposeError::Busy)) => 0,
+                Some(Err(ProposeError::Rejected(_) | ProposeError::Busy | ProposeError::OnlyCopies)) => 0,
                 Some(Ok(_) | Err(ProposeError::Unknown)) | None => continue,
             };
             let numbers = list(state).chunks(size_of::<usize>());

@@ -7,6 +7,7 @@
 //! story.rs    randomized scenario for one run         scale.rs    large clusters: failover time, traffic
 //! scenes.rs   scripted scenarios                      links.rs    single-link failures
 //! zones.rs    lost zones and a lost majority          availability.rs  serving without a leader
+//! forks.rs    copies of a whole cluster beside their original
 //! definitions.rs  concurrent updates of one definition
 //! copies.rs   restored nodes, and copies of running ones     slow.rs     slow networks and stalls
 //! ```
@@ -15,6 +16,7 @@ pub mod availability;
 pub mod checks;
 pub mod copies;
 mod definitions;
+pub mod forks;
 pub mod links;
 pub mod scale;
 pub mod scenes;

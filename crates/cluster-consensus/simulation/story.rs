@@ -440,7 +440,7 @@ impl RandomScenario {
                     }
                 }
                 Some(Err(ProposeError::Rejected(why))) => return Err(format!("{name} was rejected: {why}")),
-                Some(Err(ProposeError::Busy | ProposeError::Unknown)) | None => {}
+                Some(Err(ProposeError::Busy | ProposeError::Unknown | ProposeError::OnlyCopies)) | None => {}
             }
         }
         let steps = self.world.checks.steps;

@@ -14,12 +14,14 @@
 //! relay.rs       relaying through a third member          pace.rs        adapts timeouts to the network
 //! identity.rs    restored nodes and copies                levels.rs      the feature level
 //! role_lease.rs  heartbeats within a node group           status.rs      reports to the leader
+//! fork.rs        a cluster made from copies
 //! ```
 //!
 //! Must not know: sockets, files, threads, wall clocks.
 
 mod bus;
 mod fence;
+mod fork;
 mod identity;
 mod io;
 mod joining;
@@ -52,6 +54,7 @@ use holdfast_cluster_state::{BusAddress, ClusterId, NodeId, RaftId};
 use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
 
+pub use fork::fork;
 pub use holdfast_cluster_state::election::DataPlaneReport;
 pub use io::{
     ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, ConsensusStatus,

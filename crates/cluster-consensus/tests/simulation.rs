@@ -205,6 +205,16 @@ fn a_replaced_original_gets_no_lease_beside_its_copy() {
 }
 
 #[test]
+fn a_takeover_among_copies_does_not_displace_their_original() {
+    check_with_seeded_bug(3, simulation::forks::take_over_from_copies, "displaced");
+}
+
+#[test]
+fn a_fork_serves_and_leaves_its_original_alone() {
+    check_with_seeded_bug(4, simulation::forks::fork_copies, "displaced");
+}
+
+#[test]
 fn a_cluster_that_is_restored_as_a_whole_serves_again() {
     for seed in 1..=8 {
         assert_eq!(simulation::copies::restore_all_nodes(seed), Ok(()), "seed {seed}");

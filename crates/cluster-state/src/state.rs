@@ -8,6 +8,7 @@
 //! former.rs                       roles and slots from a former Redis Cluster
 //! intent.rs                       the stated shape, and the changes under way
 //! lineage.rs                      the replication histories of a node group
+//! fork.rs                         the origin of a cluster that was made from copies of another
 //! patch.rs                        small edits of large definitions
 //! ```
 //!
@@ -18,6 +19,7 @@
 mod apply;
 mod dropping;
 mod entry;
+mod fork;
 mod former;
 mod intent;
 mod invariants;
@@ -40,6 +42,7 @@ use bytes::Bytes;
 
 pub use dropping::{DropRefusal, Dropped, Observed};
 pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
+pub use fork::{Fork, ForkName};
 pub use former::{Former, FormerCluster};
 pub use intent::{Departure, DepartureCause, Intent, Shape};
 pub use lineage::{Branch, DataPosition, Handover, HistoryId, Lineage, MAX_BRANCHES};
@@ -93,6 +96,8 @@ pub struct ClusterState {
     /// 0 until the first recovery from a lost majority. Each recovery raises it. A state with a higher era replaces a
     /// state with a lower one.
     pub era: u64,
+    /// `Some` if this cluster was made from copies of another cluster's files.
+    pub fork: Option<Fork>,
     /// The feature level, which all members understand. It never decreases.
     pub feature_level: u32,
     /// The cluster's members.
@@ -146,6 +151,7 @@ impl ClusterState {
             epoch: 0,
             lossy_failovers: 0,
             era: 0,
+            fork: None,
             feature_level: 1,
             nodes: BTreeMap::new(),
             node_groups: BTreeMap::new(),
@@ -279,6 +285,11 @@ impl ClusterState {
     /// Returns the node with this Raft ID.
     pub fn node_of_raft(&self, raft_id: RaftId) -> Option<&Node> {
         self.nodes.get(self.rafts.get(&raft_id)?)
+    }
+
+    /// Returns `true` if this cluster is a fork whose nodes have not yet agreed on one of their states.
+    pub fn is_forming_fork(&self) -> bool {
+        self.fork.as_ref().is_some_and(|fork| fork.is_forming)
     }
 
     /// Returns `true` if all members understand the feature.

@@ -53,6 +53,13 @@ impl Cluster {
 
     /// Explains why no Raft leader has granted this node the lease that it needs to serve clients.
     fn missing_majority(&self, view: &View) -> String {
+        if view.state.is_forming_fork() {
+            return format!(
+                "this fork waits for the copies of all {} nodes. Start them, and introduce them with cluster-seeds or CLUSTER \
+                 MEET. To continue without some, send CLUSTER FAILOVER TAKEOVER to one node",
+                view.state.nodes.len()
+            );
+        }
         let voters: Vec<&Node> = view.state.voters().collect();
         let silent: Vec<&Node> = voters
             .iter()

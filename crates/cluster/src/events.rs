@@ -107,7 +107,10 @@ fn compare_settings(before: &ClusterState, now: &ClusterState, found: &mut Vec<S
         ),
         (
             before.era != now.era,
-            "The cluster has recovered from a lost majority",
+            match before.is_forming_fork() {
+                true => "The copies have formed a cluster of their own",
+                false => "The cluster has recovered from a lost majority",
+            },
         ),
         (
             before.feature_level < now.feature_level,

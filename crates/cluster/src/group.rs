@@ -147,6 +147,7 @@ fn plane_error(error: ProposeError) -> PlaneError {
     match error {
         ProposeError::Rejected(why) => PlaneError::Rejected(why),
         ProposeError::Busy => PlaneError::Unavailable(error.to_string()),
+        ProposeError::OnlyCopies => PlaneError::Failed(error.to_string()),
         ProposeError::Unknown => PlaneError::Unknown(error.to_string()),
     }
 }

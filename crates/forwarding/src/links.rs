@@ -64,6 +64,7 @@ pub(crate) enum NoLink {
 /// The first message on a link. The answer is the owner's clock, or the reason for a refusal.
 #[derive(Debug, Serialize, Deserialize)]
 struct Greeting {
+    cluster: String,
     from: String,
     to: String,
     lane: usize,
@@ -179,6 +180,7 @@ async fn connect(
         Box::new(forwarding.bus.connect(&BusAddress::from(&node.endpoint)).await?)
     };
     let greeting = Greeting {
+        cluster: view.state.cluster.to_string(),
         from: view.me.to_string(),
         to: node.to_string(),
         lane,
@@ -233,7 +235,8 @@ async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl Stream) -> i
     let greeting: Greeting = receive(stream).await?;
     let (view, local_ms) = (forwarding.cluster.view(), forwarding.engine.steady_ms());
     let from = NodeId::parse(&greeting.from).filter(|from| view.state.nodes.contains_key(from));
-    let Some(from) = from.filter(|_| greeting.to == view.me.as_str()) else {
+    let is_for_me = greeting.to == view.me.as_str() && greeting.cluster == view.state.cluster.as_str();
+    let Some(from) = from.filter(|_| is_for_me) else {
         send(
             stream,
             &Err::<i64, _>("the node at its address is not in the same cluster, or is another node"),

@@ -43,6 +43,8 @@ pub struct Introduction {
     pub node: Option<String>,
     /// ID of the node that the replica intends to replicate from (`cluster-primary-id`).
     pub primary: Option<String>,
+    /// ID of the replica's cluster (`cluster-id`).
+    pub cluster: Option<String>,
 }
 
 /// The result of handling one REPLCONF option and its value.
@@ -137,6 +139,7 @@ impl Introduction {
             }
             b"set-cluster-node-id" => self.node = Some(node_id(value)?),
             b"cluster-primary-id" => self.primary = Some(node_id(value)?),
+            b"cluster-id" => self.cluster = Some(node_id(value)?),
             b"ack" => {
                 return offset(value)
                     .map(ReplconfOutcome::Received)
@@ -193,6 +196,7 @@ mod tests {
             ("rdb-filter-only", "functions"),
             ("set-cluster-node-id", &"1a".repeat(20)),
             ("cluster-primary-id", &"2b".repeat(20)),
+            ("cluster-id", &"3c".repeat(20)),
         ] {
             assert_eq!(
                 handle_replconf(&mut who, option, value),
@@ -212,6 +216,7 @@ mod tests {
             content: SnapshotContent::Functions,
             node: Some("1a".repeat(20)),
             primary: Some("2b".repeat(20)),
+            cluster: Some("3c".repeat(20)),
         };
         assert_eq!(who, want);
         assert_eq!(

@@ -1,12 +1,14 @@
 //! Starts the small clusters of Holdfast nodes that many tests need, and adds and restarts their nodes.
 
-use anyhow::{Context, Result};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
 
 use super::{Cluster, Formation, NodeLocation, Setup};
 use crate::ports::free_port;
 use crate::replication::wait_for_link;
 use crate::reply::Reply;
-use crate::server::Server;
+use crate::server::{Binary, Role, Server};
 use crate::wait::wait_until;
 
 impl Cluster {
@@ -69,6 +71,30 @@ impl Cluster {
     pub fn replicate_and_wait(&self, replica: usize, primary: usize) -> Result<()> {
         self.replicate(replica, primary)?;
         wait_for_link(self.server(replica)?)
+    }
+
+    /// Runs `holdfast fork-cluster` on the data directories of nodes that do not run.
+    ///
+    /// # Errors
+    /// Fails if the tool fails. The error includes its output.
+    pub fn fork(&self, name: &str, nodes: &[usize]) -> Result<()> {
+        let mut directives = self.setup.directives.iter();
+        let key_file = directives.rfind(|(name, _)| name == "encryption-key-file");
+        let output = Command::new(Binary::find(Role::Subject)?.path())
+            .args(["fork-cluster", "--name", name])
+            .args(
+                key_file
+                    .into_iter()
+                    .flat_map(|(_, file)| ["--key-file", file.as_str()]),
+            )
+            .args(nodes.iter().map(|node| self.data_dir(*node).join("nodes.conf")))
+            .output()?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(())
     }
 
     /// Hands a node's process to the caller, which ends it. The node then counts as killed.

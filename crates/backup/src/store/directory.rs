@@ -26,6 +26,15 @@ impl DirectoryStore {
         Ok(Self { root })
     }
 
+    /// Returns the store in the subdirectory `name`, which is created if necessary.
+    pub fn inner(self, name: &str) -> Result<Self> {
+        let root = self.root.join(name);
+        let created = DirBuilder::new().mode(0o700).create(&root);
+        let synced = created.and_then(|()| File::open(&self.root)?.sync_all());
+        ignore(ErrorKind::AlreadyExists, synced).map_err(at(&root))?;
+        Ok(Self { root })
+    }
+
     fn write_and_rename(
         &self,
         folder: &Path,

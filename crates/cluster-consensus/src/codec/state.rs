@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster_state::state::{
-    Branch, ClusterState, DataPosition, Handover, Lineage, Migration, MigrationPhase, Node, NodeGroup,
+    Branch, ClusterState, DataPosition, Fork, Handover, Lineage, Migration, MigrationPhase, Node, NodeGroup,
     OpenSlot, Window,
 };
 
@@ -33,6 +33,11 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
         epoch: state.epoch,
         lossy_failovers: state.lossy_failovers,
         era: state.era,
+        fork_name: state
+            .fork
+            .as_ref()
+            .map_or_else(String::new, |fork| fork.name.to_string()),
+        is_forming_fork: state.is_forming_fork(),
         revision: state.revision,
         intent: Some(encode_intent(&state.intent)),
         replaced: state.replaced.iter().map(ToString::to_string).collect(),
@@ -118,6 +123,13 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
     decoded.epoch = state.epoch;
     decoded.lossy_failovers = state.lossy_failovers;
     decoded.era = state.era;
+    let fork_name = optional(&state.fork_name, |name| {
+        name.parse().map_err(|_| Malformed("name of a fork"))
+    })?;
+    decoded.fork = fork_name.map(|name| Fork {
+        name,
+        is_forming: state.is_forming_fork,
+    });
     decoded.revision = state.revision;
     decoded.intent = state
         .intent

@@ -120,7 +120,9 @@ impl ConsensusEngine {
     /// doubt ends if no leader and no original is heard for a while, because the nodes may have moved or been restored.
     pub(super) fn may_be_copy(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
         let (process, now) = (envelope.process.unwrap_or_default(), self.clock.patient);
-        let Some(node) = self.member(envelope.from) else {
+        // In a fork, a member has no address until its first process is accepted.
+        let has_address = |node: &&Node| node.endpoint.bus_port != 0;
+        let Some(node) = self.member(envelope.from).filter(has_address) else {
             return false;
         };
         let is_restart = !process.has_copied_log && BusAddress::from(&node.endpoint) == at.into();

@@ -174,6 +174,13 @@ pub enum ProposeError {
     /// No majority answered in time. The proposal may still take effect.
     #[error("the cluster's majority did not answer")]
     Unknown,
+    /// A recovery was refused, because it could displace the cluster that the nodes were copied from.
+    #[error(
+        "All reachable nodes were started from copies of their files, and the original cluster may still run. Stop them, \
+         run 'holdfast fork-cluster --name NAME' on their cluster-config-files, and start them again. See \"A copy of a \
+         whole cluster\" in docs/guide/cluster.md"
+    )]
+    OnlyCopies,
 }
 
 /// A notification for the local node.

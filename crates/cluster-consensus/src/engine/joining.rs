@@ -358,7 +358,8 @@ impl ConsensusEngine {
             let is_known = introduction
                 .index
                 .is_some_and(|index| index <= self.applied_by_all);
-            let is_over = is_known || self.ticks >= introduction.until_tick;
+            // A fork has no leader until its last node has been introduced.
+            let is_over = is_known || self.state.is_forming_fork() || self.ticks >= introduction.until_tick;
             if is_over {
                 let with = introduction.with.clone();
                 self.out.events.push(ConsensusEvent::Met { with });

@@ -45,6 +45,12 @@ impl Log {
         self.first + self.entries.len() as u64 - 1
     }
 
+    /// Returns the term of the last entry, or of the snapshot if no entry follows it.
+    pub(super) fn last_term(&self) -> u64 {
+        let term = self.entry(self.last()).map(|entry| entry.term);
+        term.unwrap_or_else(|| self.snapshot.get_metadata().term)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }

@@ -226,7 +226,8 @@ impl ConsensusEngine {
             Ok((mut state, losses)) => {
                 state.index = snapshot.get_metadata().index;
                 self.installed = Some(state.index);
-                if state.era > self.state.era && !self.state.nodes.is_empty() {
+                if state.era > self.state.era && !self.state.nodes.is_empty() && !self.state.is_forming_fork()
+                {
                     self.out.events.push(ConsensusEvent::Recovered);
                 }
                 self.members = members_of(&state);

@@ -11,6 +11,10 @@
 //! sender's era. A node that learns of a newer era stops leading and voting until it has that era's state. An era's
 //! terms and indexes are above those of all earlier eras, so Raft replaces the older log with a snapshot.
 //!
+//! Copies of a cluster's files cannot know whether their original still runs, and a new era would displace it. They
+//! therefore recover only together with a node whose file is no copy. The nodes of a new fork (see `fork`) take the same
+//! steps without an operator, but wait for the answers of all members.
+//!
 //! Must not know: files.
 
 use std::collections::BTreeMap;
@@ -23,7 +27,10 @@ use raft::{INVALID_ID, StateRole};
 
 use super::log::Log;
 use super::ready::decode_proposal;
-use super::{ConsensusEngine, NodeMetadata, Restored, Token, decode_meta, mix, raft_node, restore, wire};
+use super::{
+    ConsensusEngine, ConsensusEvent, NodeMetadata, ProposeError, Restored, Token, decode_meta, mix,
+    raft_node, restore, wire,
+};
 use crate::codec::{self, Malformed};
 use crate::proto::recovery::{Ask, Lead, LogEnd, Step};
 use crate::proto::{self, envelope::Payload};
@@ -42,10 +49,12 @@ const CENSUS_TICKS: u64 = 30;
 /// Interval between the questions of a census, in ticks.
 const ASK_TICKS: u64 = 4;
 
-/// The search for the surviving nodes. It is repeated for as long as the operator's barrier has no answer.
-#[derive(Debug)]
+/// The search for the surviving nodes. It is repeated for as long as the operator's barrier has no answer, or a
+/// fork is forming.
+#[derive(Debug, Default)]
 pub(super) struct Census {
-    token: Token,
+    /// The operator's barrier. Without one, the search ends only when all members have answered.
+    token: Option<Token>,
     /// Number of ticks for which no known node has had a leader.
     ticks: u64,
     /// The answers, by sender.
@@ -62,18 +71,21 @@ impl Census {
 impl ConsensusEngine {
     pub(super) fn begin_census(&mut self, token: Token) {
         self.propose(token, ClusterEntry::Barrier);
-        let (ticks, log_ends) = (0, BTreeMap::new());
-        self.census
-            .get_or_insert(Census {
-                token,
-                ticks,
-                log_ends,
-            })
-            .token = token;
+        let census = self.census.get_or_insert_default();
+        if census.token.replace(token).is_none() {
+            census.restart();
+        }
     }
 
     pub(super) fn tick_census(&mut self) {
-        self.census.take_if(|census| !self.proposals.awaits(census.token));
+        let is_fork = self.state.is_forming_fork();
+        if let Some(census) = &mut self.census {
+            census.token.take_if(|token| !self.proposals.awaits(*token));
+        }
+        self.census.take_if(|census| census.token.is_none() && !is_fork);
+        if is_fork {
+            self.census.get_or_insert_default();
+        }
         let (me, own) = (self.meta.raft_id, self.log_end());
         let Some(census) = &mut self.census else { return };
         if own.has_leader {
@@ -81,7 +93,9 @@ impl ConsensusEngine {
             return;
         }
         census.ticks += 1;
-        if census.ticks < CENSUS_TICKS * self.timing.raft_tick_ms / self.timing.tick_ms {
+        let is_complete = is_fork && census.log_ends.len() + 1 == self.members.len();
+        let has_waited = census.ticks >= CENSUS_TICKS * self.timing.raft_tick_ms / self.timing.tick_ms;
+        if !is_complete && (!has_waited || census.token.is_none()) {
             if census.ticks % ASK_TICKS == 1 {
                 let others: Vec<RaftId> = self.members.keys().copied().filter(|id| *id != me).collect();
                 others
@@ -98,6 +112,13 @@ impl ConsensusEngine {
             .map(|(id, _)| *id);
         if self.raft.raft.prs().has_quorum(&voting.collect()) {
             return; // an election will restore the cluster without risk
+        }
+        if !is_fork
+            && log_ends.values().all(|end| end.is_copy)
+            && let Some(token) = census.token.take()
+        {
+            let result = Err(ProposeError::OnlyCopies);
+            return self.out.events.push(ConsensusEvent::Answer { token, result });
         }
         // Break ties by ID, so that requests on several nodes choose the same node.
         match log_ends
@@ -164,6 +185,7 @@ impl ConsensusEngine {
             index: log.last_index(),
             has_leader: self.leader().is_some(),
             abstains: self.lacks_logs(),
+            is_copy: self.has_copied_log(),
         }
     }
 
@@ -222,6 +244,9 @@ fn begin_era(meta: &NodeMetadata, log: &Log, mut state: ClusterState) -> Result<
         return Err(Malformed("era"));
     }
     state.era = reached + 1 + mix(meta.raft_id, state.index) % MAX_ERA_STEP;
+    if let Some(fork) = &mut state.fork {
+        fork.is_forming = false;
+    }
     let (term, index) = (state.era << ERA_TERM_BITS, state.era << ERA_INDEX_BITS);
     let voters = vec![meta.node];
     state
@@ -254,6 +279,8 @@ pub struct StoredStateSummary {
     pub last_term: u64,
     /// Index of the last log entry.
     pub last_index: u64,
+    /// True if the file is a copy of the one that the node has written.
+    pub is_copy: bool,
     /// The state with all entries applied, including possibly uncommitted ones.
     pub state: ClusterState,
 }
@@ -264,18 +291,17 @@ pub struct StoredStateSummary {
 /// Returns an error if the state cannot be decoded, or if it has no metadata because the node has never started.
 pub fn describe(restored: &Restored) -> Result<StoredStateSummary, Malformed> {
     let (meta, log, state) = replayed(restored)?;
-    let last_index = log.last();
-    let term = log.entry(last_index).map(|entry| entry.term);
     Ok(StoredStateSummary {
         node: meta.node,
-        last_term: term.unwrap_or_else(|| log.snapshot.get_metadata().term),
-        last_index,
+        last_term: log.last_term(),
+        last_index: log.last(),
+        is_copy: meta.file_id != restored.file_id,
         state,
     })
 }
 
 /// Returns the metadata, the log, and the state after applying every entry.
-fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Malformed> {
+pub(super) fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Malformed> {
     let meta = decode_meta(
         restored
             .meta

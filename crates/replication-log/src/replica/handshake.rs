@@ -2,7 +2,7 @@
 //! FULLRESYNC or CONTINUE.
 //!
 //! ```text
-//! PING -> +PONG -> [AUTH] [REPLCONF set-cluster-node-id, cluster-primary-id] REPLCONF listening-port, ip-address, capa
+//! PING -> +PONG -> [AUTH] [REPLCONF of node and cluster IDs] REPLCONF listening-port, ip-address, capa
 //!   -> their answers, in order -> PSYNC
 //!   -> +FULLRESYNC id offset | +CONTINUE [id]
 //! ```
@@ -42,6 +42,8 @@ pub struct ClusterLink {
     pub replica: String,
     /// Node ID of the intended primary. The ID is checked because the primary's address may now belong to another node.
     pub primary: String,
+    /// The cluster's ID. It is checked because a fork of the cluster has the same node IDs.
+    pub cluster: String,
 }
 
 /// The information that the replica sends during the handshake.
@@ -217,13 +219,20 @@ impl ReplicaHandshake {
             }
             self.awaited.push(ExpectedReply::Auth);
         }
-        if let Some(ClusterLink { replica, primary }) = &self.greeting.cluster {
+        if let Some(ClusterLink {
+            replica,
+            primary,
+            cluster,
+        }) = &self.greeting.cluster
+        {
             out.extend(command(&[
                 b"REPLCONF",
                 b"set-cluster-node-id",
                 replica.as_bytes(),
                 b"cluster-primary-id",
                 primary.as_bytes(),
+                b"cluster-id",
+                cluster.as_bytes(),
             ]));
             self.awaited.push(ExpectedReply::Node);
         }
@@ -430,6 +439,7 @@ mod tests {
         let link = ClusterLink {
             replica: "1a".repeat(20),
             primary: "2b".repeat(20),
+            cluster: "3c".repeat(20),
         };
         let introduced = || {
             let mut greeting = greeting(rest());
@@ -440,7 +450,9 @@ mod tests {
             };
             let request = String::from_utf8(request).unwrap();
             assert!(
-                request.contains(&link.replica) && request.contains(&link.primary),
+                [&link.replica, &link.primary, &link.cluster]
+                    .iter()
+                    .all(|id| request.contains(*id)),
                 "{request}"
             );
             handshake

@@ -245,11 +245,14 @@ fn announced_cluster_address(replication: &Replication) -> Option<(Vec<u8>, u16)
     (!at.ip.is_empty()).then(|| (at.ip.clone().into_bytes(), port))
 }
 
-/// Returns the replica's and primary's node ids, if the primary is in this node's cluster.
+/// Returns the IDs of the replica, the primary and the cluster, if the primary is in this node's cluster.
 fn cluster_link(replication: &Replication, link: &PrimaryLink) -> Option<ClusterLink> {
-    let primary = link.node?.to_string();
-    let replica = replication.engine.routing.get()?.view().me.to_string();
-    Some(ClusterLink { replica, primary })
+    let view = replication.engine.routing.get()?.view();
+    Some(ClusterLink {
+        replica: view.me.to_string(),
+        primary: link.node?.to_string(),
+        cluster: view.state.cluster.to_string(),
+    })
 }
 
 fn greeting(replication: &Replication, link: &PrimaryLink) -> Greeting {

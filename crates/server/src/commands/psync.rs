@@ -146,12 +146,18 @@ fn is_unconfirmed_primary(server: &Server) -> bool {
 }
 
 /// Returns an error if the replica expects a node id other than this node's. That can happen when this node's address
-/// previously belonged to a different node.
+/// previously belonged to a different node, or to the same node of a cluster's original or fork.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
         return Ok(());
     };
-    match server.cluster.get().map(|cluster| cluster.view().me) {
+    let view = server.cluster.get().map(|cluster| cluster.view());
+    let ids = who.and_then(|who| who.cluster.as_deref()).zip(view.as_ref());
+    let is_foreign = ids.is_some_and(|(cluster, view)| cluster != view.state.cluster.as_str());
+    match view.map(|view| view.me) {
+        Some(me) if me.as_str() == wanted && is_foreign => {
+            Err(ServerError(format!("ERR This is node {me} of another cluster")))
+        }
         Some(me) if me.as_str() == wanted => Ok(()),
         Some(me) => Err(ServerError(format!("ERR This is node {me}, not node {wanted}"))),
         None => Err(ServerError(format!(

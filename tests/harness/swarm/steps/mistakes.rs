@@ -56,8 +56,9 @@ fn replace(folder: &Path, with: Option<&Path>) -> Result<()> {
     with.map_or(Ok(()), |source| copy_folder(source, folder))
 }
 
-/// Starts copies of all nodes behind a firewall, and makes them serve as their logs advise. Then the firewall opens.
-pub(super) fn start_staging_copy(run: &mut Run<'_>, _: &Step, _: usize) -> Result<bool> {
+/// Starts copies of all nodes behind a firewall, and sends them TAKEOVER. Unless the step's time is below 500 ms, the
+/// operator then follows the advice of the refusal, and makes a fork. Then the firewall opens.
+pub(super) fn start_staging_copy(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
     let (originals, count) = (run.nodes(), run.machines.cluster.count());
     let copies = Vec::from_iter(count..count + originals.len());
     if !are_up(run, &originals) || count + copies.len() > run.machines.cluster.clients() {
@@ -75,18 +76,26 @@ pub(super) fn start_staging_copy(run: &mut Run<'_>, _: &Step, _: usize) -> Resul
                 run.machines.old_copy(original).context("it was copied")?,
                 &run.machines.cluster.data_dir(copy),
             )?;
-            run.machines.cluster.add_node(&[("backup-destination", "")])?;
+            run.machines.cluster.add_node(&[])?;
         }
-        let (began, takeover) = (std::time::Instant::now(), "CLUSTER FAILOVER TAKEOVER");
-        run.shared.eventually(|| {
-            let _refused_at_first = run.call(copies[0], takeover);
-            let serves = run.info(copies[0], "CLUSTER INFO")?.get("cluster_state") == "ok";
-            ensure!(
-                serves || began.elapsed() > CONTACT_TIME,
-                "the copy does not serve"
-            );
-            Ok(())
-        })?;
+        let _refused = run.call(copies[0], "CLUSTER FAILOVER TAKEOVER");
+        std::thread::sleep(CONTACT_TIME);
+        if step.ms >= 500 {
+            copies.iter().for_each(|copy| run.machines.cluster.kill(*copy));
+            run.machines.cluster.fork("staging", &copies)?;
+            for copy in &copies {
+                run.machines.cluster.restart_node(*copy)?;
+            }
+            let meet = run.machines.cluster[copies[0]].meet_command();
+            run.shared.eventually(|| {
+                for copy in &copies[1..] {
+                    let _slow_reply = run.call(*copy, &meet);
+                }
+                let state = run.info(copies[0], "CLUSTER INFO")?;
+                ensure!(state.get("cluster_state") == "ok", "the fork does not serve");
+                Ok(())
+            })?;
+        }
         run.machines.cluster.network()?.heal_all();
         std::thread::sleep(CONTACT_TIME);
         Ok(true)

@@ -1,0 +1,144 @@
+//! Starts copies of all nodes beside their original cluster, as for staging.
+//!
+//! With `is_buggy`, a scenario disables the protection that it tests, and must then fail for some seed.
+
+use holdfast_cluster_consensus::engine::{Restored, fork};
+use holdfast_cluster_consensus::proto::envelope::Payload;
+use holdfast_cluster_consensus::proto::recovery::Step;
+use holdfast_cluster_consensus::storage::Store;
+use holdfast_cluster_state::state::ClusterEntry;
+
+use super::scenes::two_node_groups;
+use super::world::World;
+
+const SECOND: u64 = 1_000_000;
+const ORIGINALS: [usize; 5] = [0, 1, 2, 3, 4];
+
+/// Tells copies behind a firewall to take over, and opens the firewall. The original must not change.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn take_over_from_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    if is_buggy {
+        // The copies pass for originals. The answer to the first copy is enough for that.
+        world.seeded_bug = Some(|envelope| {
+            if let Some(Payload::Recovery(recovery)) = &mut envelope.payload
+                && let Some(Step::LogEnd(end)) = &mut recovery.step
+            {
+                end.is_copy = false;
+            }
+        });
+    }
+    let copies = start_copies(&mut world, 2, |mut files| {
+        files.file_id += 1;
+        files
+    })?;
+    // The copies accept each other's addresses only after their originals have been silent for long.
+    world.run(30 * SECOND);
+    world.meet(copies[1], copies[0]);
+    commit(&mut world, 0, "original")?;
+    world.take_over(copies[0]);
+    world.run(5 * SECOND);
+    check_after_contact(&mut world)
+}
+
+/// Makes a fork of copies of different ages, and lets it reach its original. With an odd seed, two nodes are not copied,
+/// so the fork needs a takeover. The files look like volume snapshots, which no node recognizes as copies.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn fork_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    let (name, is_partial) = ("staging".parse()?, seed % 2 == 1);
+    let copies = start_copies(&mut world, if is_partial { 3 } else { 5 }, |files| {
+        // The bug: the copies keep their identity.
+        match is_buggy {
+            true => files,
+            false => fork(files, &name).expect("a member of a cluster"),
+        }
+    })?;
+    copies[1..].iter().for_each(|copy| world.meet(*copy, copies[0]));
+    commit(&mut world, 0, "original")?;
+    if is_partial {
+        world.run(2 * SECOND);
+        world.take_over(copies[0]);
+    }
+    world.run(5 * SECOND);
+    let token = world.propose(copies[0], ClusterEntry::setting("fork", "1"));
+    world.run(2 * SECOND);
+    world.isolate(&[]);
+    for (copy, original) in copies.iter().zip([1, 2, 3, 4, 0]) {
+        world.meet(*copy, original);
+    }
+    check_after_contact(&mut world)?;
+    let newest = format!("before copy {}", copies.len() - 1);
+    let is_separate = |copy: &usize| {
+        has(&world, *copy, &newest) && has(&world, *copy, "fork") && !has(&world, *copy, "original")
+    };
+    if !copies.iter().all(is_separate) {
+        return Err(format!(
+            "the fork lacks its own state: {:?}",
+            world.answers.get(&token)
+        ));
+    }
+    let serves = |slot| copies.iter().any(|copy| world.serves(*copy, slot));
+    match serves(0) && serves(16383) {
+        true => Ok(()),
+        false => Err("the fork does not serve".into()),
+    }
+}
+
+/// Copies the first `count` nodes, one after the other, and starts the copies behind a firewall.
+fn start_copies(
+    world: &mut World,
+    count: usize,
+    prepare: impl Fn(Restored) -> Restored,
+) -> Result<Vec<usize>, String> {
+    // Each slot has two owners from now on.
+    world.checks.off = true;
+    let mut copies = Vec::new();
+    for original in 0..count {
+        commit(world, original, &format!("before copy {original}"))?;
+        let files = world.machines[original].store.load().expect("a disk in memory");
+        let (data, offset) = (world.machines[original].data, world.machines[original].offset);
+        let copy = world.add();
+        world.kill(copy);
+        let machine = &mut world.machines[copy];
+        machine.store.replace(prepare(files));
+        (machine.data, machine.offset, machine.persists) = (data, offset, true);
+        copies.push(copy);
+    }
+    world.isolate(&ORIGINALS);
+    copies.iter().for_each(|copy| world.start(*copy));
+    Ok(copies)
+}
+
+/// Opens the firewall, and checks that the original keeps its state and its slots.
+fn check_after_contact(world: &mut World) -> Result<(), String> {
+    world.isolate(&[]);
+    world.run(10 * SECOND);
+    let is_intact = |node: &usize| {
+        let status = world.engine(*node).map(|engine| engine.status());
+        let is_member = status.is_some_and(|status| status.halted.is_none() && status.in_contact);
+        is_member && has(world, *node, "original") && !has(world, *node, "fork")
+    };
+    match ORIGINALS.iter().all(is_intact) && world.serves(0, 0) && world.serves(1, 16383) {
+        true => Ok(()),
+        false => Err("the original was displaced".into()),
+    }
+}
+
+fn commit(world: &mut World, node: usize, setting: &str) -> Result<(), String> {
+    world.propose(node, ClusterEntry::setting(setting, "1"));
+    let is_committed = |world: &World| has(world, node, setting);
+    world
+        .until(5 * SECOND, "a proposal is committed", is_committed)
+        .map(drop)
+}
+
+fn has(world: &World, node: usize, setting: &str) -> bool {
+    world
+        .engine(node)
+        .is_some_and(|engine| engine.state().settings.contains_key(setting))
+}
