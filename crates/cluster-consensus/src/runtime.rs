@@ -1,11 +1,11 @@
-//! Runs the engine and carries out its decisions. One thread drives the engine, another thread writes the log, and a
-//! gRPC bus carries the messages. The server holds a [`ClusterHandle`].
+//! Runs the engine and carries out its decisions. One thread drives the engine, another writes the log, and a third
+//! accepts the connections of the gRPC bus, which carries the messages. The server holds a [`ClusterHandle`].
 //!
 //! ```text
 //! runtime.rs  options, startup               driver.rs  the engine thread
 //! handle.rs   the server's handle            writer.rs  the log thread
 //! bus.rs      connections, in and out        auth.rs    bus authentication
-//! accept.rs   connection admission           notices.rs rate limiting of log messages
+//! accept.rs   the accepting thread           notices.rs rate limiting of log messages
 //! preauth.rs  limits before authentication   publish.rs pub/sub between nodes
 //! calls.rs    requests to other nodes        answer.rs  requests from other nodes
 //! send_queue.rs the messages that wait for one peer
@@ -137,9 +137,6 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     store.follow_key()?;
     let (engine, output) =
         ConsensusEngine::start(options.engine, restored, options.founding, monotonic_ms())?;
-    for listener in &options.listen {
-        listener.set_nonblocking(true)?;
-    }
     let (inputs, queue) = mpsc::channel(MAX_INPUTS);
     let (written, written_queue) = mpsc::unbounded_channel();
     let view = output
@@ -179,7 +176,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         resetting: None,
         charge: Default::default(),
     };
-    let bus = bus::Parts {
+    let parts = bus::Parts {
         listeners: options.listen,
         security: options.security,
         inputs: inputs.clone(),
@@ -187,10 +184,10 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         calls: calls.answering(),
         links: links.clone(),
     };
+    let (bus, accept_thread) = bus::listen(parts, Arc::clone(&shared))?;
     let thread = holdfast_base_threads::spawn("cluster", move || {
         driver::run(driver, bus, output, stopped, ready)
     })?;
-    // Wait until the bus has started. If a listening socket is unusable, startup then fails immediately.
     match ready_receiver.blocking_recv() {
         Ok(Ok(())) => Ok(ClusterHandle::new(
             inputs,
@@ -199,7 +196,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
             calls,
             links,
             stop,
-            vec![thread, log_thread],
+            vec![thread, accept_thread, log_thread],
         )),
         Ok(Err(error)) => Err(RuntimeStartError::Io(error)),
         Err(_) => Err(RuntimeStartError::Io(std::io::Error::other(

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use holdfast_cluster_consensus::runtime::BusAccess;
+use holdfast_cluster_state::ClusterId;
 use holdfast_cluster_state::state::{ClusterEntry, View};
 use holdfast_engine::Engine;
 use holdfast_engine::acl::PasswordHash;
@@ -70,6 +71,10 @@ impl BusAccess for BusRules {
         } else {
             Ok(())
         }
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        Some(self.0.upgrade()?.view().state.cluster)
     }
 }
 

@@ -1,10 +1,12 @@
 //! Tests that the cluster bus rejects unknown peers with a clear log message, while the cluster keeps working. Also
 //! tests recovery after the Raft majority is lost.
 
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -277,6 +279,59 @@ fn unauthenticated_connections_cannot_starve_peers() -> Result<()> {
         }
     }
     anyhow::bail!("no node joined before the silent connections were over")
+}
+
+/// Returns a file from /proc about the node's thread with this name.
+pub(super) fn thread_file(node: &Node, thread: &str, file: &str) -> Result<String> {
+    for task in std::fs::read_dir(format!("/proc/{}/task", node.server()?.pid()))? {
+        let task = task?.path();
+        if std::fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim() == thread) {
+            return Ok(std::fs::read_to_string(task.join(file))?);
+        }
+    }
+    anyhow::bail!("the node has no thread {thread}")
+}
+
+/// Returns the CPU time that a thread has used, in ns.
+fn cpu_ns(node: &Node, thread: &str) -> Result<u64> {
+    let times = thread_file(node, thread, "schedstat")?;
+    Ok(times.split(' ').next().unwrap_or_default().parse()?)
+}
+
+#[test]
+fn handshakes_of_strangers_neither_use_the_raft_thread_nor_keep_a_member_out() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[("cluster-bus-secret", "ours")])?;
+    let address = nodes.bus_address(0);
+    let config = holdfast_tests::tls::client_config(rustls::crypto::aws_lc_rs::default_provider())?;
+    let mut hello = Vec::new();
+    rustls::ClientConnection::new(config.into(), address.ip().into())?.write_tls(&mut hello)?;
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        // The strangers have the same address as the member.
+        scope.spawn(|| {
+            let mut open = VecDeque::new();
+            while !is_over.load(Ordering::Relaxed) {
+                let stranger = TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok();
+                open.extend(stranger.filter(|stranger| (&mut &*stranger).write_all(&hello).is_ok()));
+                open.drain(..open.len().saturating_sub(400));
+            }
+        });
+        let mut check = || {
+            let before = cpu_ns(&nodes[0], "cluster")?;
+            nodes.kill(1);
+            nodes.restart_node(1)?;
+            check_can_commit(&nodes, "AK")?;
+            let used = cpu_ns(&nodes[0], "cluster")? - before;
+            ensure!(
+                used < cpu_ns(&nodes[0], "cluster-accept")?,
+                "the Raft thread has used {used} ns"
+            );
+            Ok(())
+        };
+        let result = check();
+        is_over.store(true, Ordering::Relaxed);
+        result
+    })
 }
 
 /// Creates a certificate and key for a node. The certificate has no host name, just like the test certificates that

@@ -1,4 +1,4 @@
-//! Handles calls (requests that expect a response) from other nodes. The bus thread only transfers the bytes. All other
+//! Handles calls (requests that expect a response) from other nodes. The thread `cluster-accept` only transfers the bytes. All other
 //! work runs on the control runtime.
 //!
 //! Must not know: the content of calls.

@@ -9,6 +9,9 @@
 //! A proof is an HMAC-SHA256 over the sender's role and a secret of the TLS session. It is therefore valid only on one
 //! connection and in one direction, and a third party can neither replay nor relay it.
 //!
+//! Before the TLS handshake, a node sends its cluster's *ticket*. It admits nobody, but the handshakes of connections that
+//! have it do not wait behind those of strangers (see `accept`).
+//!
 //! Must not know: where the keys come from, the content of messages.
 
 use std::io;
@@ -20,7 +23,8 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+use holdfast_cluster_state::ClusterId;
+use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::SetOnce;
@@ -53,6 +57,11 @@ pub trait BusAccess: Send + Sync {
     /// # Errors
     /// Returns the reason for the refusal, for this node's log. It completes the sentence "The peer ...".
     fn admit_without_key(&self, ip: IpAddr) -> Result<(), &'static str>;
+
+    /// Returns the cluster that this node belongs to, if that is known.
+    fn cluster(&self) -> Option<ClusterId> {
+        None
+    }
 }
 
 /// The encryption and the access rules of the bus.
@@ -80,8 +89,8 @@ pub(super) enum HandshakeError {
     Rejected,
 }
 
-/// Maximum number of keys that a node offers or accepts.
-const MAX_KEYS: usize = 64;
+/// Maximum number of keys that a node offers or accepts. It is also the mask of their number.
+const MAX_KEYS: usize = 0x3f;
 /// Interval between checks that a connection without a key is still allowed. The connection is closed after two failed
 /// checks. The delay lets a cluster-wide password reach the nodes that are connected this way.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -90,11 +99,24 @@ const REFUSED: u8 = 0;
 const PROVEN: u8 = 1;
 const OPEN: u8 = 2;
 
-/// What a connection carries after the handshake. It is sent in the highest bit of the number of keys.
+/// What a connection carries after the handshake. It is sent in the two highest bits of the number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    Grpc = 0,
+    /// The messages of the engine.
+    Raft = 0,
+    /// Calls and Pub/Sub messages.
+    Bulk = 0x40,
     Link = 0x80,
+}
+
+/// The first byte of a ticket. No TLS record starts with it.
+pub(super) const TICKET_MARK: u8 = 0xf0;
+pub(super) type Ticket = [u8; 17];
+
+/// Returns the ticket of a cluster. Only its nodes know its ID, so a stranger cannot guess the ticket.
+pub(super) fn ticket(cluster: ClusterId) -> Ticket {
+    let digest = Sha256::digest(cluster.as_str().as_bytes());
+    std::array::from_fn(|at| if at == 0 { TICKET_MARK } else { digest[at] })
 }
 
 const CONNECTING_ROLE: &[u8] = b"connecting";
@@ -117,25 +139,19 @@ impl Security {
         let _already_set = self.access.set(Box::new(access));
     }
 
-    /// Performs the handshake of an outbound connection for gRPC.
-    pub(super) async fn connect(
-        &self,
-        name: ServerName<'static>,
-        stream: TcpStream,
-    ) -> Result<Admitted, HandshakeError> {
-        self.connect_for(Purpose::Grpc, name, stream).await
-    }
-
     /// Performs the handshake of an outbound connection.
-    pub(super) async fn connect_for(
+    pub(super) async fn connect(
         &self,
         purpose: Purpose,
         name: ServerName<'static>,
-        stream: TcpStream,
+        mut stream: TcpStream,
     ) -> Result<Admitted, HandshakeError> {
         let failed = |error| self.handshake_error(&error);
         let access = self.access.wait().await;
         let ip = stream.peer_addr().map_err(failed)?.ip().to_canonical();
+        if let Some(cluster) = access.cluster() {
+            send(&mut stream, &ticket(cluster)).await.map_err(failed)?;
+        }
         let connector = TlsConnector::from(self.tls.configs().map_err(failed)?.1);
         let mut stream = connector.connect(name, stream).await.map_err(failed)?;
         let session = session_secret(stream.get_ref().1).map_err(failed)?;
@@ -168,13 +184,11 @@ impl Security {
         let mut stream = acceptor.accept(stream).await.map_err(failed)?;
         let session = session_secret(stream.get_ref().1).map_err(failed)?;
         let first = stream.read_u8().await.map_err(failed)?;
-        let purpose = if first & Purpose::Link as u8 == 0 {
-            Purpose::Grpc
-        } else {
-            Purpose::Link
-        };
-        let count = first & !(Purpose::Link as u8);
-        let mut proofs = vec![Proof::default(); usize::from(count).min(MAX_KEYS)];
+        let purpose = [Purpose::Link, Purpose::Bulk]
+            .into_iter()
+            .find(|purpose| first & *purpose as u8 != 0);
+        let purpose = purpose.unwrap_or(Purpose::Raft);
+        let mut proofs = vec![Proof::default(); usize::from(first) & MAX_KEYS];
         let received = stream.read_exact(proofs.as_flattened_mut()).await;
         received.map_err(failed)?;
         let mut keys = access.keys().into_iter().take(MAX_KEYS);

@@ -6,18 +6,19 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_cluster_state::{BusAddress, NodeId};
 use tokio::sync::mpsc;
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::accept;
+use super::accept::Acceptor;
 use super::answer::{Answering, is_for};
-use super::auth::Security;
+use super::auth::{Admitted, Purpose, Security};
 use super::chunks::Chunks;
 use super::connect::connect;
 use super::driver::DriverCommand;
@@ -43,6 +44,8 @@ const BACK_OFF: Duration = Duration::from_millis(50);
 const MAX_BACK_OFF: Duration = Duration::from_millis(500);
 /// Timeout after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of admitted connections that wait for their gRPC server.
+const MAX_WAITING_CONNECTIONS: usize = 16;
 
 /// The resources needed to start the bus.
 pub(super) struct Parts {
@@ -57,6 +60,7 @@ pub(super) struct Parts {
 
 /// The sending side: a queue and a task for each address.
 pub(super) struct BusSender {
+    purpose: Purpose,
     security: Security,
     shared: Arc<DriverShared>,
     /// The registry that tracks this sender's connections.
@@ -65,8 +69,14 @@ pub(super) struct BusSender {
 }
 
 impl BusSender {
-    pub(super) fn new(security: Security, shared: Arc<DriverShared>, peers: Arc<Peers>) -> Self {
+    pub(super) fn new(
+        purpose: Purpose,
+        security: Security,
+        shared: Arc<DriverShared>,
+        peers: Arc<Peers>,
+    ) -> Self {
         Self {
+            purpose,
             security,
             shared,
             peers,
@@ -85,6 +95,7 @@ impl BusSender {
         let (queue, messages) = SendQueue::new(&self.shared.peers.queued_bytes);
         let peer = PeerSender {
             address: to.clone(),
+            purpose: self.purpose,
             security: self.security.clone(),
             shared: Arc::clone(&self.shared),
             peers: Arc::clone(&self.peers),
@@ -118,6 +129,7 @@ impl BusSender {
 /// One peer's sending task.
 struct PeerSender {
     address: BusAddress,
+    purpose: Purpose,
     security: Security,
     shared: Arc<DriverShared>,
     peers: Arc<Peers>,
@@ -131,7 +143,14 @@ impl PeerSender {
                 self.peers.forget_address(&self.address);
                 return;
             };
-            let reached = connect(&self.address, &self.security, &self.shared, KEEPALIVE_INTERVAL).await;
+            let reached = connect(
+                &self.address,
+                self.purpose,
+                &self.security,
+                &self.shared,
+                KEEPALIVE_INTERVAL,
+            )
+            .await;
             if let Err(error) = &reached {
                 let (notice, why) = (self.notice(), chain(error));
                 if self.shared.notices.due(&format!("{notice}: {why}")) {
@@ -218,6 +237,7 @@ impl PeerSender {
 }
 
 /// The receiving side.
+#[derive(Clone)]
 struct Receiver {
     published: mpsc::Sender<Publish>,
     calls: Arc<Answering>,
@@ -329,33 +349,57 @@ fn fill_address(envelope: &mut Envelope, ip: &str) {
     }
 }
 
-/// Starts listening. Must be called inside a tokio runtime.
-pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<BusSender> {
-    for listener in parts.listeners {
-        let listener = tokio::net::TcpListener::from_std(listener)?;
-        let receiver = Receiver {
-            published: parts.published.clone(),
-            calls: Arc::clone(&parts.calls),
-            inputs: parts.inputs.clone(),
-            shared: Arc::clone(&shared),
-        };
-        let service = BusServer::new(receiver).max_decoding_message_size(MAX_MESSAGE_BYTES);
+/// The part of the bus that runs on the engine's thread, before it has started.
+pub(super) struct RaftBus {
+    receiver: Receiver,
+    connections: mpsc::Receiver<Admitted>,
+    security: Security,
+}
+
+/// Starts the thread that accepts connections. It ends with the runtime that runs the returned part.
+pub(super) fn listen(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<(RaftBus, JoinHandle<()>)> {
+    let receiver = Receiver {
+        published: parts.published,
+        calls: parts.calls,
+        inputs: parts.inputs,
+        shared: Arc::clone(&shared),
+    };
+    let (raft, connections) = mpsc::channel(MAX_WAITING_CONNECTIONS);
+    let (bulk, bulk_connections) = mpsc::channel(MAX_WAITING_CONNECTIONS);
+    let acceptor = Acceptor::new(parts.security.clone(), shared, raft, bulk, parts.links);
+    let serve_bulk = receiver.clone().serve(ReceiverStream::new(bulk_connections));
+    let thread = acceptor.start(parts.listeners, serve_bulk)?;
+    let bus = RaftBus {
+        receiver,
+        connections,
+        security: parts.security,
+    };
+    Ok((bus, thread))
+}
+
+impl RaftBus {
+    /// Starts to receive messages on the caller's runtime.
+    pub(super) fn start(self) -> BusSender {
+        let shared = Arc::clone(&self.receiver.shared);
+        // If a socket cannot be moved, it is closed, and the peer connects again.
+        let moved = |mut stream: Admitted| stream.move_to_this_runtime().ok().map(|()| stream);
+        let connections = ReceiverStream::new(self.connections).filter_map(moved);
+        tokio::spawn(self.receiver.serve(connections));
+        let peers = Arc::clone(&shared.peers);
+        BusSender::new(Purpose::Raft, self.security, shared, peers)
+    }
+}
+
+impl Receiver {
+    async fn serve(self, connections: impl Stream<Item = Admitted>) {
+        let service = BusServer::new(self).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let server = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(INBOUND_TIMEOUT));
-        let admitted = accept::admitted(
-            listener,
-            parts.security.clone(),
-            parts.links.clone(),
-            Arc::clone(&shared),
-        );
-        tokio::spawn(async move {
-            if let Err(error) = server.serve_with_incoming(service, admitted).await {
-                tracing::error!("the cluster bus: {error}");
-            }
-        });
+        let connections = connections.map(Ok::<_, std::io::Error>);
+        if let Err(error) = server.serve_with_incoming(service, connections).await {
+            tracing::error!("the cluster bus: {error}");
+        }
     }
-    let peers = Arc::clone(&shared.peers);
-    Ok(BusSender::new(parts.security, shared, peers))
 }

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::answer::{Answerer, Answering, MAX_CALL_TIMEOUT};
-use super::auth::Security;
+use super::auth::{Purpose, Security};
 use super::chunks::{self, MAX_CALL_BYTES};
 use super::connect::connect;
 use super::handle::DriverShared;
@@ -181,7 +181,14 @@ impl CallConnections {
     }
 
     async fn open(&self, address: &BusAddress) -> Result<BusClient<Channel>, Status> {
-        let connected = connect(address, &self.security, &self.shared, KEEPALIVE_INTERVAL).await;
+        let connected = connect(
+            address,
+            Purpose::Bulk,
+            &self.security,
+            &self.shared,
+            KEEPALIVE_INTERVAL,
+        )
+        .await;
         connected.map_err(|error| Status::unavailable(chain(&error)))
     }
 }

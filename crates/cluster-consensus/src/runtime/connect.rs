@@ -16,13 +16,13 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Uri};
 
-use super::auth::{Admitted, Security};
+use super::auth::{Admitted, Purpose, Security};
 use super::handle::DriverShared;
 use crate::proto::bus_client::BusClient;
 
 /// Lower limit of the time that a peer has for one answer.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum amount of unread response data on one connection, in bytes. It limits how long the peer's Raft thread can
+/// Maximum amount of unread response data on one connection, in bytes. It limits how long the peer's thread can
 /// spend writing to the connection without yielding.
 const RESPONSE_WINDOW_BYTES: u32 = 1 << 20;
 
@@ -30,6 +30,7 @@ const RESPONSE_WINDOW_BYTES: u32 = 1 << 20;
 /// connection that a slow network has broken is replaced by a more tolerant one.
 pub(super) async fn connect(
     address: &BusAddress,
+    purpose: Purpose,
     security: &Security,
     shared: &DriverShared,
     keepalive: Duration,
@@ -51,7 +52,7 @@ pub(super) async fn connect(
         .keep_alive_timeout(keepalive.max(timeout))
         .keep_alive_while_idle(true);
     let channel = endpoint
-        .connect_with_connector(Connector::new(security, timeout))
+        .connect_with_connector(Connector::new(purpose, security, timeout))
         .await?;
     Ok(BusClient::new(channel))
 }
@@ -59,18 +60,20 @@ pub(super) async fn connect(
 /// Opens connections and performs their handshakes. `tonic` also uses it to replace a broken connection.
 struct Connector {
     tcp: HttpConnector,
+    purpose: Purpose,
     security: Security,
     /// Without this timeout, a stalled handshake would block the messages to a peer.
     handshake_timeout: Duration,
 }
 
 impl Connector {
-    fn new(security: &Security, timeout: Duration) -> Self {
+    fn new(purpose: Purpose, security: &Security, timeout: Duration) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_connect_timeout(Some(timeout));
         tcp.set_nodelay(true);
         Self {
             tcp,
+            purpose,
             security: security.clone(),
             handshake_timeout: 2 * timeout,
         }
@@ -89,11 +92,11 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let (tcp, security) = (self.tcp.call(uri), self.security.clone());
-        let timeout = self.handshake_timeout;
+        let (purpose, timeout) = (self.purpose, self.handshake_timeout);
         Box::pin(async move {
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
             let stream = tcp.await.map_err(io::Error::other)?.into_inner();
-            let handshake = security.connect(name, stream);
+            let handshake = security.connect(purpose, name, stream);
             let late = |_| {
                 io::Error::new(
                     io::ErrorKind::TimedOut,

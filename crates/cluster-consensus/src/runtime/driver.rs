@@ -68,7 +68,7 @@ const MAX_MEETINGS: usize = 1000;
 /// Runs the driver until `stop` fires or its sender is dropped.
 pub(super) fn run(
     mut driver: Driver,
-    parts: bus::Parts,
+    bus: bus::RaftBus,
     first: ConsensusOutput,
     stop: oneshot::Receiver<()>,
     ready: oneshot::Sender<std::io::Result<()>>,
@@ -81,14 +81,7 @@ pub(super) fn run(
         }
     };
     runtime.block_on(async move {
-        let bus = bus::start(parts, Arc::clone(&driver.shared));
-        let mut bus = match bus {
-            Ok(bus) => bus,
-            Err(error) => {
-                let _ = ready.send(Err(error));
-                return;
-            }
-        };
+        let mut bus = bus.start();
         driver.perform(&mut bus, first);
         let _ = ready.send(Ok(()));
         driver.work(&mut bus, stop).await;

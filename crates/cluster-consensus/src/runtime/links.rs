@@ -12,7 +12,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::auth::{Admitted, Purpose, Security};
 
-/// Takes over an inbound link. It runs on the Raft thread, so it must not block.
+/// Takes over an inbound link. It runs on the thread that accepts all bus connections, so it must not block.
 pub type LinkAcceptor = Box<dyn Fn(Admitted) + Send + Sync>;
 
 /// The handle for links to and from other nodes.
@@ -45,7 +45,7 @@ impl BusLinks {
         let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
         stream.set_nodelay(true)?;
         self.security
-            .connect_for(Purpose::Link, name, stream)
+            .connect(Purpose::Link, name, stream)
             .await
             .map_err(io::Error::other)
     }

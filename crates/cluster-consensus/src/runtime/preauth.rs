@@ -1,4 +1,4 @@
-//! The pool of unauthenticated bus connections. It limits their number and their lifetime.
+//! A pool of unauthenticated bus connections. It limits their number, their lifetime and their CPU time.
 //!
 //! ```text
 //! accepted ──> pool ──> the handshake succeeds (see `auth`) ──> admitted
@@ -9,11 +9,17 @@
 //! address's oldest connection. Idle connections therefore cannot lock out a real peer, which authenticates within
 //! milliseconds.
 //!
+//! Once the handshakes have used the pool's share of a core, they take turns. Each address waits for only one turn at a
+//! time, so a flood from a few addresses hardly delays the others.
+//!
 //! Must not know: how authentication works.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::net::{IpAddr, Ipv6Addr};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,10 +30,17 @@ use tokio::time::Instant;
 const MAX_UNAUTHENTICATED: usize = 256;
 /// Time allowed for a connection to authenticate.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
+/// A pool that has been idle may use at once its share of this much time.
+const BURST_TIME: Duration = Duration::from_secs(1);
+/// Maximum CPU time that is counted for one step of a handshake. A longer step was interrupted by the operating system.
+const MAX_STEP_TIME: Duration = Duration::from_millis(5);
 
-/// The pool of all connections that have not authenticated yet.
-#[derive(Default)]
+/// Connections that have not authenticated yet.
 pub(super) struct PreauthPool {
+    /// The share of a core for their handshakes, in percent.
+    cpu_percent: u32,
+    /// The time at which the pool has earned the CPU time that it has used. The lock is the queue for turns.
+    paid_at: tokio::sync::Mutex<Option<Instant>>,
     /// The connections, in order of arrival.
     permits: Mutex<Vec<Arc<PreauthPermit>>>,
 }
@@ -36,17 +49,29 @@ pub(super) struct PreauthPool {
 struct PreauthPermit {
     /// The connection's source address, or its network prefix for IPv6.
     origin: IpAddr,
+    /// Held while a connection of this origin waits for its turn. All of them share it.
+    origin_turn: Arc<tokio::sync::Mutex<()>>,
     evicted: Notify,
 }
 
 impl PreauthPool {
+    pub(super) fn new(cpu_percent: u32) -> Arc<Self> {
+        Arc::new(Self {
+            cpu_percent,
+            paid_at: tokio::sync::Mutex::default(),
+            permits: Mutex::default(),
+        })
+    }
+
     /// Adds a connection to the pool. If the pool is full, another connection is closed.
     pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Stay {
+        let (origin, mut permits) = (origin(from), self.permits.lock());
+        let sibling = permits.iter().find(|permit| permit.origin == origin);
         let permit = Arc::new(PreauthPermit {
-            origin: origin(from),
+            origin,
+            origin_turn: sibling.map_or_else(Arc::default, |sibling| Arc::clone(&sibling.origin_turn)),
             evicted: Notify::new(),
         });
-        let mut permits = self.permits.lock();
         if permits.len() >= MAX_UNAUTHENTICATED {
             let evicted = oldest_of_busiest_address(&permits);
             permits.remove(evicted).evicted.notify_one();
@@ -92,10 +117,48 @@ pub(super) struct Stay {
 }
 
 impl Stay {
-    /// Waits until the connection times out or is evicted.
-    pub(super) async fn over(&self) {
-        let evicted = self.permit.evicted.notified();
-        let _late_or_sent_away = tokio::time::timeout_at(self.until, evicted).await;
+    /// Runs `work`. Returns `None` if the connection times out or is evicted first.
+    pub(super) async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            _late_or_evicted = tokio::time::timeout_at(self.until, self.permit.evicted.notified()) => None,
+            result = work => Some(result),
+        }
+    }
+
+    /// Runs `work` like [`Stay::run`], within the pool's share of a core.
+    pub(super) async fn run_paced<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        self.run(async {
+            loop {
+                if let Poll::Ready(result) = self.step(work.as_mut()).await {
+                    return result;
+                }
+                // `work` has arranged the next wakeup.
+                let mut is_woken = false;
+                poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
+                })
+                .await;
+            }
+        })
+        .await
+    }
+
+    /// Waits for a turn, and polls `work` once.
+    async fn step<T>(&self, mut work: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+        let _origin_turn = self.permit.origin_turn.lock().await;
+        let mut paid_at = self.room.paid_at.lock().await;
+        let due = paid_at.and_then(|at| at.checked_sub(BURST_TIME));
+        if let Some(due) = due.filter(|due| *due > Instant::now()) {
+            tokio::time::sleep_until(due).await;
+        }
+        let began = Instant::now();
+        let poll = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await;
+        let cost = began.elapsed().min(MAX_STEP_TIME) * 100 / self.room.cpu_percent;
+        *paid_at = Some(paid_at.map_or(began, |at| at.max(began)) + cost);
+        poll
     }
 }
 
@@ -116,7 +179,7 @@ mod tests {
 
     #[test]
     fn full_pool_evicts_oldest_connection_of_busiest_address() {
-        let room = Arc::new(PreauthPool::default());
+        let room = PreauthPool::new(10);
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let peer = room.enter(ip("10.0.0.1"));
         let many = |count: usize| -> Vec<Stay> {
@@ -135,5 +198,19 @@ mod tests {
         assert_eq!(room.permits.lock().len(), MAX_UNAUTHENTICATED);
         drop((silent, more, newcomer));
         assert_eq!(room.permits.lock().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn an_address_does_not_wait_for_all_connections_of_another() {
+        let room = PreauthPool::new(10);
+        let (served, mut order) = tokio::sync::mpsc::unbounded_channel();
+        let used_up = room.paid_at.lock().await;
+        for host in [1, 1, 1, 1, 2] {
+            let (stay, served) = (room.enter([10, 0, 0, host].into()), served.clone());
+            tokio::spawn(async move { stay.run_paced(async { served.send(host) }).await });
+        }
+        tokio::task::yield_now().await;
+        drop(used_up);
+        assert_eq!([order.recv().await, order.recv().await], [Some(1), Some(2)]);
     }
 }

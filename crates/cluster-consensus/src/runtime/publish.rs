@@ -19,7 +19,7 @@ use holdfast_cluster_state::state::{Node, View};
 use holdfast_cluster_state::{BusAddress, NodeId};
 use tokio::sync::mpsc;
 
-use super::auth::Security;
+use super::auth::{Purpose, Security};
 use super::bus::{BusSender, MAX_MESSAGE_BYTES};
 use super::handle::DriverShared;
 use super::peers::Peers;
@@ -114,7 +114,7 @@ pub(super) fn start(security: Security, shared: Arc<DriverShared>, publishers: A
     let bytes = Arc::new(AtomicUsize::new(0));
     let delivery = PublishDelivery {
         // These connections do not appear in CLUSTER LINKS.
-        sender: BusSender::new(security, Arc::clone(&shared), Arc::default()),
+        sender: BusSender::new(Purpose::Bulk, security, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
         publishers: Arc::clone(&publishers),

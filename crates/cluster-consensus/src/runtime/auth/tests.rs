@@ -39,7 +39,10 @@ async fn sockets() -> (TcpStream, TcpStream) {
 
 async fn handshake(from: &Security, to: &Security) -> (Option<Admitted>, Option<Admitted>) {
     let (outbound, inbound) = sockets().await;
-    let (connected, accepted) = tokio::join!(from.connect(IP.into(), outbound), to.accept(inbound, IP));
+    let (connected, accepted) = tokio::join!(
+        from.connect(Purpose::Raft, IP.into(), outbound),
+        to.accept(inbound, IP)
+    );
     (connected.ok(), accepted.ok())
 }
 
@@ -75,7 +78,7 @@ async fn listening_stranger_can_neither_relay_nor_reflect_a_proof() {
         (answer, met)
     };
     let (connected, accepted, (answer, _open)) = tokio::join!(
-        member.connect(IP.into(), from_member),
+        member.connect(Purpose::Raft, IP.into(), from_member),
         victim.accept(at_victim, IP),
         stranger
     );
