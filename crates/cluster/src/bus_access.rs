@@ -76,6 +76,10 @@ impl BusAccess for BusRules {
     fn cluster(&self) -> Option<ClusterId> {
         Some(self.0.upgrade()?.view().state.cluster)
     }
+
+    fn source(&self) -> Option<IpAddr> {
+        self.0.upgrade()?.engine.config.bind_source_addr().parse().ok()
+    }
 }
 
 fn has_secret(engine: &Engine) -> bool {

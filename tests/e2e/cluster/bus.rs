@@ -258,6 +258,17 @@ fn protected_mode_covers_the_bus() -> Result<()> {
 }
 
 #[test]
+fn the_bus_connects_from_the_configured_source_address() -> Result<()> {
+    let node = &Cluster::single(&[("bind-source-addr", "127.0.0.9")])?[0];
+    let peer = TcpListener::bind("127.0.0.1:0")?;
+    let port = peer.local_addr()?.port().to_string();
+    let mut client = node.connect()?;
+    client.send(&["CLUSTER", "MEET", "127.0.0.1", "1", &port])?;
+    assert_eq!(peer.accept()?.1.ip().to_string(), "127.0.0.9");
+    Ok(())
+}
+
+#[test]
 fn unauthenticated_connections_cannot_starve_peers() -> Result<()> {
     let secret = [("cluster-bus-secret", "ours")];
     let nodes = Cluster::without_slots(2, &secret)?;

@@ -62,6 +62,11 @@ pub trait BusAccess: Send + Sync {
     fn cluster(&self) -> Option<ClusterId> {
         None
     }
+
+    /// Returns the local address of outbound connections, or `None` to let the operating system choose.
+    fn source(&self) -> Option<IpAddr> {
+        None
+    }
 }
 
 /// The encryption and the access rules of the bus.
@@ -137,6 +142,11 @@ impl Security {
     /// Sets the access rules. A second call is ignored.
     pub fn set_access(&self, access: impl BusAccess + 'static) {
         let _already_set = self.access.set(Box::new(access));
+    }
+
+    /// Returns the local address of outbound connections. Waits until [`Security::set_access`] is called.
+    pub(super) async fn source(&self) -> Option<IpAddr> {
+        self.access.wait().await.source()
     }
 
     /// Performs the handshake of an outbound connection.

@@ -5,13 +5,14 @@
 
 use std::future::Future;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use holdfast_cluster_state::BusAddress;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Uri};
@@ -52,32 +53,52 @@ pub(super) async fn connect(
         .keep_alive_timeout(keepalive.max(timeout))
         .keep_alive_while_idle(true);
     let channel = endpoint
-        .connect_with_connector(Connector::new(purpose, security, timeout))
+        .connect_with_connector(Connector {
+            address: address.clone(),
+            purpose,
+            security: security.clone(),
+            timeout,
+        })
         .await?;
     Ok(BusClient::new(channel))
 }
 
-/// Opens connections and performs their handshakes. `tonic` also uses it to replace a broken connection.
-struct Connector {
-    tcp: HttpConnector,
-    purpose: Purpose,
-    security: Security,
-    /// Without this timeout, a stalled handshake would block the messages to a peer.
-    handshake_timeout: Duration,
-}
-
-impl Connector {
-    fn new(purpose: Purpose, security: &Security, timeout: Duration) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.set_connect_timeout(Some(timeout));
-        tcp.set_nodelay(true);
-        Self {
-            tcp,
-            purpose,
-            security: security.clone(),
-            handshake_timeout: 2 * timeout,
+/// Opens a TCP connection to the first address of the host that accepts it. `timeout` applies to each address.
+pub(super) async fn open(to: &BusAddress, security: &Security, timeout: Duration) -> io::Result<TcpStream> {
+    let source = security.source().await;
+    let mut opened = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    for address in lookup_host((to.host.as_str(), to.port)).await? {
+        let attempt = tokio::time::timeout(timeout, open_address(source, address)).await;
+        opened =
+            attempt.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")));
+        if opened.is_ok() {
+            break;
         }
     }
+    opened
+}
+
+async fn open_address(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    if let Some(ip) = source {
+        let explain = |error| io::Error::other(format!("bind-source-addr {ip}: {error}"));
+        socket.bind(SocketAddr::new(ip, 0)).map_err(explain)?;
+    }
+    socket.set_nodelay(true)?;
+    socket.connect(address).await
+}
+
+/// Opens connections and performs their handshakes. `tonic` also uses it to replace a broken connection.
+#[derive(Clone)]
+struct Connector {
+    address: BusAddress,
+    purpose: Purpose,
+    security: Security,
+    /// The time for one answer. Without a timeout, a stalled handshake would block the messages to a peer.
+    timeout: Duration,
 }
 
 impl Service<Uri> for Connector {
@@ -85,17 +106,20 @@ impl Service<Uri> for Connector {
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.tcp.poll_ready(cx).map_err(io::Error::other)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let (tcp, security) = (self.tcp.call(uri), self.security.clone());
-        let (purpose, timeout) = (self.purpose, self.handshake_timeout);
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let Self {
+            address,
+            purpose,
+            security,
+            timeout,
+        } = self.clone();
         Box::pin(async move {
-            let name = ServerName::try_from(host).map_err(io::Error::other)?;
-            let stream = tcp.await.map_err(io::Error::other)?.into_inner();
+            let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
+            let stream = open(&address, &security, timeout).await?;
             let handshake = security.connect(purpose, name, stream);
             let late = |_| {
                 io::Error::new(
@@ -103,7 +127,7 @@ impl Service<Uri> for Connector {
                     "it accepted the connection, but did not answer in time",
                 )
             };
-            let stream = tokio::time::timeout(timeout, handshake)
+            let stream = tokio::time::timeout(2 * timeout, handshake)
                 .await
                 .map_err(late)?
                 .map_err(io::Error::other)?;

@@ -5,12 +5,13 @@
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use holdfast_cluster_state::BusAddress;
-use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::auth::{Admitted, Purpose, Security};
+use super::connect::open;
 
 /// Takes over an inbound link. It runs on the thread that accepts all bus connections, so it must not block.
 pub type LinkAcceptor = Box<dyn Fn(Admitted) + Send + Sync>;
@@ -42,8 +43,7 @@ impl BusLinks {
     /// Fails if the node is unreachable, or if either node does not admit the other.
     pub async fn connect(&self, address: &BusAddress) -> io::Result<Admitted> {
         let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
-        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-        stream.set_nodelay(true)?;
+        let stream = open(address, &self.security, Duration::MAX).await?;
         self.security
             .connect(Purpose::Link, name, stream)
             .await
