@@ -15,8 +15,8 @@
 //!
 //! The server must:
 //!
-//! - Call [`ClusterHandle::report`] every `failover_ms / 20`, and immediately whenever the data set becomes complete or
-//!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
+//! - Call [`ClusterHandle::report`] every `failover_ms / 20` while the data set changes, and a few times per `failover_ms`
+//!   otherwise. A node that does not report `ready` gets no lease and is not promoted.
 //! - Run a command as a slot's primary only if both [`holdfast_cluster_state::state::View::may_serve`] and
 //!   [`ClusterHandle::is_lease_valid`] return `true`. Check both under the slot's lock, before producing the reply.
 //! - On a primary, maintain the in-sync set with [`holdfast_cluster_state::state::ClusterEntry::InSync`]. Replies must

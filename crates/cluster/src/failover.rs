@@ -170,6 +170,7 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 /// Returns `true` if a replica took over. That replica then has all the data.
 pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duration) -> bool {
     let begin = Instant::now();
+    cluster.view_owner.wake(); // reports that this node now declines promotion
     let (halfway, mut until) = (begin + time / 2, begin + time);
     // A replica keeps acknowledging until it has left the in-sync set, so that no client of the primary has to wait.
     while in_sync::is_awaited(cluster, &cluster.view()) && Instant::now() < halfway {

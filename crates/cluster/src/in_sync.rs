@@ -97,7 +97,7 @@ pub fn is_awaited(cluster: &Cluster, view: &View) -> bool {
 }
 
 /// Returns `true` if the node does not want to be promoted, by its configuration or because it is shutting down.
-fn declines_promotion(view: &View, node: NodeId) -> bool {
+pub(crate) fn declines_promotion(view: &View, node: NodeId) -> bool {
     let node = view.state.nodes.get(&node);
     node.is_some_and(|node| node.profile.declines_promotion)
 }

@@ -15,6 +15,7 @@
 //! obsolete      sets aside the data of a node that leaves     events        the history for CLUSTER EVENTS
 //! slot_owner    gives an empty slot to another node           requests      asks another node to do its part
 //! doubtful_keys keeps keys that no migration has moved
+//! round_pace    how often an idle node reports
 //! ```
 //!
 //! Command routing is in [`holdfast_engine::routing`].
@@ -49,6 +50,7 @@ mod down_reason;
 mod feature_level;
 mod obsolete;
 mod requests;
+mod round_pace;
 pub mod seeds;
 mod start;
 #[cfg(any(test, feature = "testing"))]

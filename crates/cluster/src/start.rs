@@ -1,13 +1,12 @@
 //! Starts cluster mode, and registers the cluster with the layers below it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_cluster_consensus::engine::ConsensusEvent;
 use holdfast_cluster_consensus::runtime::BusLinks;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
-use holdfast_engine::routing::failover_time;
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
 use holdfast_replication_log::ReplId;
@@ -16,12 +15,10 @@ use holdfast_storage::effects::DatabaseChange;
 
 use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
+use super::round_pace::RoundPace;
 use super::search::SearchNode;
 use super::{Cluster, ViewOwner, convert, form, group, history, in_sync, react, requests, shape};
 use crate::plane::ClusterControl;
-
-/// Maximum time between two status reports from this node to the control plane.
-const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts cluster mode if it is enabled. Must be called before the server's threads start. Also returns the bus's
 /// handle for forwarding links.
@@ -161,24 +158,22 @@ impl ClusterHooks for Cluster {
 }
 
 /// Returns the work that the view's owner does between its rounds. That includes maintaining the in-sync set and
-/// reporting the status of this node's data to the control plane, several times per lease period.
+/// reporting the status of this node's data to the control plane.
 fn reconciler(cluster: &Cluster) -> impl FnMut(&Arc<Cluster>) -> Duration + use<> {
-    let report_interval = MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20);
-    let mut report_at = Instant::now();
+    let mut pace = RoundPace::new(cluster);
     let mut member_key = MemberKey::new(cluster);
     let mut may_connect = false;
     move |cluster| {
-        if Instant::now() >= report_at {
-            report_at = Instant::now() + report_interval;
+        let timeout = pace.run(cluster, || {
             in_sync::watch::reconcile(cluster);
             react::report(cluster);
-        }
+        });
         member_key.reconcile(cluster);
         let could_connect = std::mem::replace(&mut may_connect, cluster.may_connect());
         if may_connect && !could_connect {
             cluster.replication.follower.note_may_connect();
         }
         failover::reconcile(cluster);
-        report_at.saturating_duration_since(Instant::now())
+        timeout
     }
 }

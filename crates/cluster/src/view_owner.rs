@@ -9,6 +9,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::task::Wake;
 use std::time::Duration;
 
 use holdfast_cluster_state::state::View;
@@ -81,6 +82,12 @@ impl ViewOwner {
     /// Applies the first view on the calling thread.
     pub(crate) fn apply_first(&mut self, cluster: &Arc<Cluster>) {
         react::apply(cluster, &mut self.applied);
+    }
+}
+
+impl Wake for ViewHandle {
+    fn wake(self: Arc<Self>) {
+        self.request(());
     }
 }
 

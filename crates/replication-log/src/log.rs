@@ -383,7 +383,7 @@ impl ReplicationLog {
 
     /// Registers `waker` for the next [`Self::notify`]. Returns `true` if there is already data after `offset`, in
     /// which case the caller must not wait for a wakeup.
-    fn register(&self, offset: u64, waker: &Waker) -> bool {
+    pub fn register(&self, offset: u64, waker: &Waker) -> bool {
         let mut sleepers = self.sleepers.lock();
         if !sleepers.iter().any(|w| w.will_wake(waker)) {
             sleepers.push(waker.clone());

@@ -240,7 +240,8 @@ fn count_for_wait(cluster: &Cluster, inner: &Inner, view: &View, replica: &Attac
     }
 }
 
-/// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second.
+/// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second while
+/// a replica lacks a write.
 pub fn reconcile(cluster: &Arc<Cluster>) {
     let mut inner = cluster.in_sync.0.lock();
     let view = cluster.view();
