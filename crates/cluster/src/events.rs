@@ -38,8 +38,8 @@ pub fn to_json(cluster: &Cluster) -> Vec<u8> {
 pub(crate) fn observe(cluster: &Cluster) {
     let view = cluster.view();
     let now = &view.state;
-    let is_down = |id: &NodeId| *id != view.me && cluster.plane().peer(*id).failed;
-    let down: BTreeSet<_> = now.nodes.keys().copied().filter(is_down).collect();
+    let mut down = BTreeSet::from_iter(cluster.plane().failed_nodes());
+    down.retain(|id| *id != view.me && now.nodes.contains_key(id));
     let mut log = cluster.events.lock();
     let flipped = down
         .symmetric_difference(&log.down)

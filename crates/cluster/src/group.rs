@@ -341,6 +341,10 @@ impl ClusterControl for RaftControlPlane {
         }
     }
 
+    fn failed_nodes(&self) -> Vec<NodeId> {
+        self.handle.down_nodes()
+    }
+
     fn links(&self) -> Vec<BusLink> {
         let view = self.handle.view().get();
         let mut links = Vec::new();

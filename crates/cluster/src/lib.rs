@@ -248,10 +248,11 @@ impl Cluster {
     fn note_owners(&self, config: &Config, now_ms: i64) {
         let view = self.view();
         let mut dead = self.dead_owners.lock();
-        let is_dead = |owner| owner != view.me && self.plane().peer(owner).failed;
-        let node_groups = view.state.node_groups.values();
-        *dead = node_groups
-            .filter(|node_group| is_dead(node_group.primary) && view.state.has_slots(node_group.id))
+        let failed = self.plane().failed_nodes().into_iter();
+        *dead = failed
+            .filter(|node| *node != view.me && view.state.is_primary(*node))
+            .filter_map(|node| view.state.node_group_of(node))
+            .filter(|node_group| view.state.has_slots(node_group.id))
             .map(|node_group| {
                 let since = dead.get(&node_group.primary).copied().unwrap_or(now_ms);
                 (node_group.primary, since)

@@ -130,6 +130,9 @@ pub trait ClusterControl: ControlPlane {
     /// Returns the status of another node.
     fn peer(&self, node: NodeId) -> PeerStatus;
 
+    /// Returns the nodes that are considered dead. Unlike [`Self::peer`] for each node, this costs nothing per live node.
+    fn failed_nodes(&self) -> Vec<NodeId>;
+
     /// Returns the cluster bus connections.
     fn links(&self) -> Vec<BusLink>;
 

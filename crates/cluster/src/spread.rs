@@ -3,13 +3,13 @@
 //!
 //! Must not know: how the placement is computed.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use holdfast_base_threads::control;
 use holdfast_cluster_consensus::engine::can_hand_over_seat;
 use holdfast_cluster_state::placement::{could_spread, single_points_of_failure, swaps};
-use holdfast_cluster_state::state::{Node, View};
+use holdfast_cluster_state::state::{ClusterState, Node, View};
 use holdfast_engine::routing::{endpoint, failover_time};
 
 use crate::Cluster;
@@ -21,6 +21,8 @@ const WARNING_DELAY_SECONDS: u32 = 5;
 /// The state of the warning about single points of failure.
 #[derive(Debug, Default)]
 pub(crate) struct PlacementWarning {
+    /// The state that `current` describes.
+    state: Weak<ClusterState>,
     current: Vec<String>,
     /// Time for which `current` has been unchanged.
     seconds: u32,
@@ -51,10 +53,7 @@ fn is_movable(cluster: &Cluster) -> bool {
 /// better. Called once a second.
 pub fn reconcile(cluster: &Arc<Cluster>) {
     let view = cluster.view();
-    cluster
-        .placement_warning
-        .lock()
-        .update(single_points_of_failure(&view.state));
+    cluster.placement_warning.lock().update(&view.state);
     if cluster.plane().group().leader != Some(view.me)
         || view.state.intent.is_changing()
         || view.state.intent.is_paused
@@ -98,13 +97,15 @@ impl Cluster {
 }
 
 impl PlacementWarning {
-    fn update(&mut self, points: Vec<String>) {
-        self.seconds = if points == self.current {
-            self.seconds.saturating_add(1)
-        } else {
-            0
-        };
-        self.current = points;
+    fn update(&mut self, state: &Arc<ClusterState>) {
+        self.seconds = self.seconds.saturating_add(1);
+        if self.state.as_ptr() != Arc::as_ptr(state) {
+            let points = single_points_of_failure(state);
+            if points != self.current {
+                self.seconds = 0;
+            }
+            (self.state, self.current) = (Arc::downgrade(state), points);
+        }
         if self.seconds < WARNING_DELAY_SECONDS || self.current == self.logged {
             return;
         }

@@ -140,6 +140,10 @@ impl ClusterControl for InMemoryControlPlane {
         PeerStatus::default()
     }
 
+    fn failed_nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     fn links(&self) -> Vec<BusLink> {
         Vec::new()
     }

@@ -313,6 +313,11 @@ impl ClusterHandle {
         }
     }
 
+    /// Returns the nodes that the leader considers dead.
+    pub fn down_nodes(&self) -> Vec<NodeId> {
+        self.shared.peers.down.lock().clone()
+    }
+
     /// Returns `true` while the log cannot be written. This node takes no part in consensus during that time.
     pub fn is_log_failing(&self) -> bool {
         self.shared.is_log_failing.load(Ordering::Relaxed)
