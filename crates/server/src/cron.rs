@@ -87,6 +87,8 @@ struct Cron {
     /// Shard at which the search for expired keys resumes.
     expire_shard: usize,
     expire_pace: TimeBudget,
+    /// Set if the last search found no key with a TTL: the number of commands before that search, and its time.
+    without_ttls: Option<(u64, Instant)>,
     /// Shard at which the search for expired hash fields resumes.
     fields_shard: usize,
     fields_pace: TimeBudget,
@@ -102,6 +104,7 @@ impl Cron {
             server: Arc::clone(server),
             expire_shard: 0,
             expire_pace: TimeBudget::default(),
+            without_ttls: None,
             fields_shard: 0,
             fields_pace: TimeBudget::default(),
             defrag: DefragJob::default(),
@@ -175,13 +178,22 @@ pub fn run(server: &Arc<Server>, row: usize, stop: &Receiver<()>) {
 }
 
 fn active_expire(cron: &mut Cron, w: &mut Worker) {
+    /// Longest time for which the search is skipped. Keys may also arrive without a command, from a file.
+    const MAX_SKIP_TIME: Duration = Duration::from_secs(1);
+    let without_ttls = cron.without_ttls.take();
     if !w.engine.debug.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w) {
         return;
     }
     if w.engine.throttle.stops() {
         return; // writes are throttled, and deleting keys would grow the same buffers
     }
-    let began = Instant::now();
+    let (commands, began) = (w.engine.totals().commands, Instant::now());
+    // The search locks every shard, which is most of the work of an idle server.
+    if without_ttls.is_some_and(|(before, at)| before == commands && began - at < MAX_SKIP_TIME) {
+        cron.without_ttls = without_ttls;
+        return;
+    }
+    cron.without_ttls = Some((commands, began));
     let cycle = w.engine.observe.begin_event(&w.engine.config);
     let complete = remove_expired(cron, w, began);
     w.engine
@@ -206,6 +218,7 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     for _ in 0..shards {
         let shard = (cron.expire_shard % shards) as u16;
         for db in volatile_dbs(&engine, shard) {
+            cron.without_ttls = None;
             let mut chunk = 0;
             loop {
                 match execute::expire_chunk(w, db, shard, chunk) {
