@@ -89,7 +89,7 @@ pub struct PrimaryLink {
     /// Interrupts the connect and the handshake when the link stops.
     stopping: Notifier,
     /// The connection after the handshake. It is shut down when the link stops.
-    socket: Mutex<Option<TcpStream>>,
+    socket: Mutex<Option<Arc<TcpStream>>>,
     /// When data was last received, in monotonic ms, or 0 if never.
     last_io_ms: AtomicI64,
     /// The time when the replication stream was interrupted, in ms on the monotonic clock. A link to a new primary

@@ -37,6 +37,8 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(20);
 const STANDBY_READ_TIMEOUT: Duration = Duration::from_millis(4);
 /// Maximum time that the replica waits for an AOF write. After that, it continues to read the primary's stream.
 const AOF_WRITE_TIMEOUT: Duration = Duration::from_millis(100);
+/// A link is idle once nothing has arrived for this long.
+const IDLE_AFTER: Duration = Duration::from_millis(200);
 
 /// The connection to the primary, and what has been acknowledged on it.
 pub struct Intake<'l> {
@@ -167,6 +169,11 @@ impl<'l> Intake<'l> {
         let mut out = Vec::new();
         encode_command(&mut out, &argv);
         self.socket.send(&out);
+    }
+
+    /// Returns `true` if nothing has arrived for a while, and no acknowledgement waits for the AOF.
+    pub fn is_idle(&self) -> bool {
+        self.socket.silence() >= IDLE_AFTER && self.acked.0 >= self.replication.engine.log.end_offset()
     }
 
     /// Returns the number of bytes received since the start of the batch.

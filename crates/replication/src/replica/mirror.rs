@@ -128,6 +128,11 @@ impl Mirror<'_> {
             if held {
                 std::thread::sleep(Duration::from_millis(throttle.tick_ms()));
                 intake.socket.check()?;
+            } else if intake.is_idle() {
+                let until_ack = ACK_INTERVAL.saturating_sub(acked.elapsed());
+                intake
+                    .socket
+                    .fill_within(until_ack.max(Duration::from_millis(1)))?;
             } else {
                 intake.socket.fill()?;
             }

@@ -2,9 +2,10 @@
 //! link has been stopped.
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use holdfast_base_net::client::{BlockingStream, ClientError, RespClient};
@@ -132,6 +133,22 @@ const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Maximum capacity retained by an empty input buffer, in bytes.
 const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
 
+/// Ends a blocking read when the connection's client is killed.
+struct KillWaker {
+    killed: Weak<Client>,
+    socket: Weak<TcpStream>,
+}
+
+impl Wake for KillWaker {
+    fn wake(self: Arc<Self>) {
+        if self.killed.upgrade().is_some_and(|client| client.is_killed())
+            && let Some(socket) = self.socket.upgrade()
+        {
+            let _closed_already = socket.shutdown(Shutdown::Both);
+        }
+    }
+}
+
 /// A blocking, interruptible connection to the primary.
 pub struct Socket<'l> {
     replication: &'l Replication,
@@ -164,7 +181,7 @@ impl<'l> Socket<'l> {
     ) -> Result<Self, LinkError> {
         let (stream, inbox) = client.into_blocking()?;
         stream.tcp().set_read_timeout(Some(READ_POLL_INTERVAL))?;
-        *link.socket.lock() = Some(stream.tcp().try_clone()?);
+        *link.socket.lock() = Some(Arc::new(stream.tcp().try_clone()?));
         let mut socket = Self {
             replication,
             link,
@@ -243,6 +260,28 @@ impl<'l> Socket<'l> {
         self.has_undecoded = decoded == self.read.len();
         self.has_backlog = self.has_undecoded || count == self.read.len();
         Ok(count + decoded > 0)
+    }
+
+    /// Returns the time since data has last arrived.
+    pub fn silence(&self) -> Duration {
+        self.last_received_at.elapsed()
+    }
+
+    /// Like [`Self::fill`], but waits up to `wait`. A stop of the link and CLIENT KILL end the wait at once.
+    ///
+    /// # Errors
+    /// Returns an error if the link is down.
+    pub fn fill_within(&mut self, wait: Duration) -> Result<bool, LinkError> {
+        if let (Some(client), Some(socket)) = (&self.client, &*self.link.socket.lock()) {
+            let (killed, socket) = (Arc::downgrade(client), Arc::downgrade(socket));
+            client
+                .waker
+                .register(&Arc::new(KillWaker { killed, socket }).into());
+        }
+        self.set_wait(Some(wait));
+        let filled = self.fill();
+        self.set_wait(None);
+        filled
     }
 
     /// Sets how long [`Self::fill`] waits for data. `None` restores the default.
