@@ -7,6 +7,7 @@ mod cluster_wide;
 mod dropping_data;
 mod faults;
 mod forks;
+mod idle;
 mod lifecycle;
 mod new_shard;
 mod node_reports;
