@@ -89,7 +89,8 @@ pub struct RuntimeOptions {
     pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
     /// Callback for each message that was published on another node. It runs on a dedicated thread.
     pub published: Published,
-    /// Notified after each event, view and lease, and when the view has caught up with the leader.
+    /// Notified after each event and view, when the view has caught up with the leader, and after each change of the
+    /// leases except a timely renewal of the role lease.
     pub changed: Arc<Notifier>,
     /// Notified after each published message that leaves [`ClusterHandle::is_congested`] false.
     pub publishers: Arc<Notifier>,

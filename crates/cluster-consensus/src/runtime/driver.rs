@@ -119,8 +119,17 @@ impl Driver {
 
     fn step(&mut self, bus: &mut bus::BusSender, input: ConsensusInput) {
         let output = self.engine.step(monotonic_ms(), input);
-        let has_news = output.view.is_some() || output.leases.is_some() || !output.events.is_empty();
+        let until_ms = self.shared.lease_until.load(Ordering::SeqCst);
+        let slots_until_ms = self.shared.slot_lease_until.load(Ordering::SeqCst);
+        let (leases, has_news) = (output.leases, output.view.is_some() || !output.events.is_empty());
         self.perform(bus, output);
+        // No task waits for the renewal of a role lease that has not expired.
+        let has_news = has_news
+            || leases.is_some_and(|leases| {
+                leases.slots_until_ms != slots_until_ms
+                    || leases.both_until_ms < until_ms
+                    || until_ms <= monotonic_ms()
+            });
         let is_behind = self.engine.is_behind();
         if self.shared.is_behind.swap(is_behind, Ordering::Relaxed) != is_behind || has_news {
             self.changed.notify();
