@@ -19,7 +19,10 @@ impl Cluster {
     /// `ok`.
     pub fn down_reason(&self, config: &Config, view: &View) -> Option<String> {
         if self.routing.is_ok(config, view) {
-            return None;
+            // A node whose disk has failed can still have its slot lease, but it refuses its clients.
+            let lacks_rights = !self.engine.acl.lease.is_valid(self.engine.steady_ms());
+            let status = lacks_rights.then(|| self.plane().group())?;
+            return status.fault.filter(|_| status.is_log_failing);
         }
         if !self.routing.is_up(config, view) {
             return Some(
