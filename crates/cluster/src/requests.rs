@@ -74,11 +74,15 @@ pub(crate) async fn respond(cluster: Weak<Cluster>, message: Vec<u8>) -> Vec<Byt
     let Some((cluster, (revision, request))) = cluster.upgrade().zip(decode(&message)) else {
         return Vec::new();
     };
-    let is_excused = matches!(request, NodeRequest::ApplyUsers)
-        && tokio::time::timeout(CATCH_UP_TIME, apply_up_to(&cluster, revision))
-            .await
-            .is_err()
-        && rights::stays_without_lease(&cluster.engine);
+    let is_excused = match request {
+        NodeRequest::GiveSlot { .. } | NodeRequest::ApplyState => false,
+        NodeRequest::ApplyUsers => {
+            let applied = tokio::time::timeout(CATCH_UP_TIME, apply_up_to(&cluster, revision)).await;
+            applied.is_err() && rights::stays_without_lease(&cluster.engine)
+        }
+        // A node that is behind must be able to object too.
+        NodeRequest::CheckOpenUser { .. } => true,
+    };
     if !is_excused {
         apply_up_to(&cluster, revision).await;
     }
