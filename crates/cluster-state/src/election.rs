@@ -230,9 +230,8 @@ fn wait_ms(
     if missing.presence == Presence::Unknown || (is_loading && missing.is_primary) || policy.needs_replica {
         return u64::MAX;
     }
-    let can_help = if best.is_complete() && best.member.is_primary {
-        is_loading && missing.had_all
-    } else if best.is_recent() && matches_complete_copy {
+    let can_help = if best.is_recent() && matches_complete_copy {
+        // A file lacks its last writes after a power failure, which no report shows.
         missing.had_all
     } else {
         // `best` may lack acknowledged writes. Even a replica outside the in-sync set may have some of them.

@@ -214,6 +214,30 @@ fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
 }
 
 #[test]
+fn a_primary_whose_aof_lacks_its_last_writes_waits_for_a_paused_replica() -> Result<()> {
+    let mut shard = start_shard(&[
+        AOF,
+        ("replica-lag-max", "600000"),
+        ("cluster-node-timeout", "3000"),
+    ])?;
+    let (files, copy) = (shard[PRIMARY].dir().join("appendonlydir"), tempfile::tempdir()?);
+    copy_folder(&files, copy.path())?;
+    set(&shard[PRIMARY], "k", "second")?;
+    shard.stop(REPLICA)?;
+    shard.kill(PRIMARY);
+    std::fs::remove_dir_all(&files)?;
+    copy_folder(copy.path(), &files)?;
+    shard.restart_on_new_port(PRIMARY)?;
+    wait_until("the leader considers the replica dead", || {
+        Ok(shard[VOTER].text(&["CLUSTER", "NODES"])?.contains("slave,fail"))
+    })?;
+    let reply = shard[PRIMARY].call(&["GET", "k"])?;
+    ensure!(reply.is_error(), "{reply:?}");
+    shard.resume(REPLICA)?;
+    ensure_serves(&shard[REPLICA], "second")
+}
+
+#[test]
 fn writes_that_a_failover_gave_up_are_saved_before_the_full_sync() -> Result<()> {
     let mut shard = start_shard(&[AOF, ("cluster-primary-wait-time", "500")])?;
     write_without_replica(&mut shard, "1")?;

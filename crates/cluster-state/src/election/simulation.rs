@@ -255,6 +255,8 @@ impl Simulation {
             _ => self.waited_ms,
         };
         let mut verdict = elect(&self.state, self.group(), presence, waited_ms);
+        let group = self.group();
+        let had_all = [0, 1, 2].map(|node| node == primary || group.in_sync.contains(&id(node)));
         let is_in_sync = matches!(verdict, Verdict::Promote(_, FailoverKind::Automatic));
         if self.bug == Some(ResumesWithoutComparing) && self.nodes[primary].is_reachable && !is_in_sync {
             verdict = Verdict::Resume;
@@ -276,17 +278,17 @@ impl Simulation {
             Verdict::Blocked(_) => return Err("every member may be promoted".into()),
         };
         let kept = self.nodes[winner].data.shared_with(&self.acked);
-        // A member that is complete by the cluster state may have returned with an old copy of its files. No election
-        // can notice that.
+        // A member that is complete by the cluster state may have returned with an old copy of its files. The election
+        // must then wait for the other complete members, but cannot know that any other one has more.
         let is_lossy = matches!(verdict, Verdict::Promote(_, FailoverKind::Lossy));
-        let is_early = self.waited_ms < WAIT_MS && (is_lossy || !self.has_aof);
-        let counts = |node: &&ModelNode| node.is_reachable || self.profile.needs_replica || is_early;
-        if self
-            .nodes
-            .iter()
-            .filter(counts)
-            .any(|node| node.data.shared_with(&self.acked) > kept)
-        {
+        let counts = |node: &usize| {
+            let is_awaited = had_all[*node] || is_lossy || !self.has_aof;
+            self.nodes[*node].is_reachable
+                || self.profile.needs_replica
+                || (is_awaited && self.waited_ms < WAIT_MS)
+        };
+        let has_more = |node: usize| self.nodes[node].data.shared_with(&self.acked) > kept;
+        if (0..NODES).filter(counts).any(has_more) {
             return Err(format!("{verdict:?}, although another member has more"));
         }
         self.lost.extend(self.acked.split_off(kept));
