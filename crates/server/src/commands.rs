@@ -12,7 +12,7 @@ mod client_kill;
 mod client_list;
 mod client_pause;
 mod client_tracking;
-mod cluster;
+pub(crate) mod cluster;
 pub(crate) mod cluster_wide;
 mod clusterscan;
 mod command;

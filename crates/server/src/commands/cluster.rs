@@ -21,6 +21,7 @@ mod transactions;
 mod trim;
 
 pub use job::{run, run_queue, takes};
+pub use nodes::is_repair;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;

@@ -26,6 +26,14 @@ pub const COMMANDS: &[&ClusterCommand] = &[
     &CLUSTER_SLAVES,
 ];
 
+/// Returns `true` for the subcommands with which an operator repairs a cluster that is down. Their replies reveal no data.
+/// They must not wait for replicas, which may be the nodes that are missing.
+pub fn is_repair(spec: &Spec) -> bool {
+    [CLUSTER_FAILOVER.spec, CLUSTER_MEET.spec]
+        .iter()
+        .any(|repair| repair.name == spec.name)
+}
+
 const CLUSTER_BUMPEPOCH: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|bumpepoch",

@@ -16,6 +16,8 @@ use holdfast_persistence::aof::commit::COMMIT_THRESHOLD_CLIENTS;
 use super::{Connection, MAX_KEPT_BUFFER_BYTES};
 use crate::server::Server;
 
+/// The flags of the clients whose mailboxes may hold more than the reply to their own command.
+const RECEIVES_MESSAGES: [u32; 4] = [flag::PUBSUB, flag::MONITOR, flag::TRACKING, flag::TRACKING_TARGET];
 /// A connection stops executing commands while its unsent output exceeds this many bytes. The limit is normally 64 MiB,
 /// and drops to 1 MiB when many connections have unsent output. Until the client reads its replies, further input is
 /// buffered up to `client-query-buffer-limit`.
@@ -171,7 +173,11 @@ impl Connection {
 
     pub(super) fn take_mail(&mut self) {
         let tells_of_writes = self.session.client.take_mail(self.out.buffer());
-        self.hold(tells_of_writes);
+        let has = |flag| self.session.client.has_flag(flag);
+        match self.waiting.is_for_repair() && !RECEIVES_MESSAGES.into_iter().any(has) {
+            true => self.out.settle(),
+            false => self.hold(tells_of_writes),
+        }
     }
 
     /// Makes output from other threads wait at the reply gate. A Pub/Sub message, for example, may reveal a write that

@@ -41,6 +41,13 @@ impl Waiting {
     }
 }
 
+impl Waiting {
+    /// Returns `true` if the awaited reply need not pass the reply gate. See [`crate::commands::cluster::is_repair`].
+    pub(super) fn is_for_repair(&self) -> bool {
+        matches!(self, Self::Keys { waiter, .. } if crate::commands::cluster::is_repair(waiter.entry.spec))
+    }
+}
+
 impl Connection {
     /// Does what a command has asked of its connection.
     pub(super) fn follow(&mut self, flow: Flow) {
