@@ -386,6 +386,9 @@ pub struct Status {
     /// it was recently replaced as a primary although it was alive
     #[prost(bool, tag = "46")]
     pub backs_off: bool,
+    /// the highest one that any leader has told it
+    #[prost(uint64, tag = "47")]
+    pub safe_index: u64,
 }
 /// A replica's role leases for `primary` have expired, and it renews them only once that node has applied `index`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1117,6 +1120,8 @@ pub mod state {
         pub slots: ::prost::alloc::vec::Vec<u32>,
         #[prost(fixed64, repeated, tag = "4")]
         pub grantors: ::prost::alloc::vec::Vec<u64>,
+        #[prost(uint64, tag = "5")]
+        pub slot_lease_ms: u64,
     }
 }
 /// The stated shape of the cluster, and the changes under way.

@@ -227,3 +227,23 @@ pub fn lose_the_leader_on_slow_disks(seed: u64, is_buggy: bool) -> Result<(), St
     world.until(15 * write_us, "all slots are served", all_served)?;
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
+
+/// Hangs the disk of a primary with two replicas, so that it never learns that it was replaced. It then misses both, but
+/// neither may count as dead.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn report_from_an_outdated_view(seed: u64) -> Result<(), String> {
+    let mut world = cluster(seed)?;
+    world.fill_disk(0);
+    world.propose(1, ClusterEntry::Barrier);
+    world.until(15 * SECOND, "a replica serves", |world| {
+        world.server_of(FIRST_SLOT).is_some_and(|node| node != 0)
+    })?;
+    let replicas = [world.id(2), world.id(3)];
+    let is_any_dead = |world: &World| replicas.iter().any(|id| world.machines[1].down.contains(id));
+    match world.until(5 * SECOND, "a dead replica", is_any_dead) {
+        Ok(_) => Err("a healthy replica counts as dead".to_owned()),
+        Err(_) => world.checks.violation.clone().map_or(Ok(()), Err),
+    }
+}

@@ -284,3 +284,14 @@ fn node_groups_serve_through_an_election_on_slow_disks() {
         "not served",
     );
 }
+
+#[test]
+fn a_replaced_primary_cannot_make_its_replicas_count_as_dead() {
+    for seed in 1..=3 {
+        assert_eq!(
+            simulation::availability::report_from_an_outdated_view(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}

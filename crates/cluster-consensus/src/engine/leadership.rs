@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_cluster_state::election::{self, DataPlaneReport, DataSource, Presence, Verdict};
-use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, MAX_NODES, Node, NodeGroup};
+use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, Node, NodeGroup};
 use holdfast_cluster_state::{NodeGroupId, NodeId, RaftId};
 
 use super::ConsensusEvent;
@@ -250,17 +250,42 @@ impl Leadership {
             granted: evidence.granted,
         };
         self.suspects.remove(&from);
-        for missed in &status.missed {
+        true
+    }
+
+    /// Records the members of its group that `node` misses. A node with an outdated view misses members that no longer
+    /// answer it, so its report does not count.
+    pub(crate) fn note_missed(
+        &mut self,
+        node: &Node,
+        now: u64,
+        status: &proto::Status,
+        state: &ClusterState,
+        timing: &Timing,
+    ) {
+        let group = state.node_groups.get(&node.node_group);
+        if group.is_none_or(|group| group.epoch != status.node_group_epoch) {
+            return;
+        }
+        let missed = status
+            .missed
+            .iter()
+            .filter_map(|raft_id| state.node_of_raft(*raft_id));
+        for Node { raft_id, .. } in missed.filter(|missed| missed.node_group == node.node_group) {
             // A member that is alive would be reporting often, because it notices the same trouble.
-            let limit_ms = match self.evidence.contains_key(missed) || self.joined.contains_key(missed) {
+            let limit_ms = match self.evidence.contains_key(raft_id) || self.joined.contains_key(raft_id) {
                 true => timing.lease_over_ms,
                 false => timing.raft_tick_ms * NEW_LEADER_GRACE_TICKS,
             };
-            if self.silent(*missed, now) >= limit_ms && self.suspects.len() < MAX_NODES {
-                self.suspects.insert(*missed);
+            if self.silent(*raft_id, now) >= limit_ms {
+                self.suspects.insert(*raft_id);
             }
         }
-        true
+    }
+
+    /// Restarts the time for which all nodes count as silent, because this leader does not read statuses yet.
+    pub(crate) fn restart_silence(&mut self, now: u64) {
+        self.since = now;
     }
 
     /// Handles a status message from a primary. Grants both leases and returns `true` if the primary may serve. The caller
@@ -440,19 +465,21 @@ impl Leadership {
         losses: &mut Vec<Loss>,
         state: &ClusterState,
         now: u64,
+        timing: &Timing,
         slot_lease_over_ms: u64,
     ) -> Vec<Loss> {
-        let has_stopped = |node: RaftId, index: u64| {
+        let has_stopped = |node: RaftId, loss: &Loss| {
+            let (index, over_ms) = (
+                loss.index,
+                slot_lease_over_ms.max(timing.with_margin(loss.slot_lease_ms)),
+            );
             self.evidence.get(&node).is_some_and(|e| e.applied >= index)
-                || self.slot_lease_expired(node, now, slot_lease_over_ms)
+                || self.slot_lease_expired(node, now, over_ms)
                 || (self.revoked.contains(&(node, index)) && self.role_lease_expired(node, now))
         };
         let is_closed = |loss: &mut Loss| match loss.old_owner {
-            Some(node) => has_stopped(node, loss.index),
-            None => state
-                .nodes
-                .values()
-                .all(|node| has_stopped(node.raft_id, loss.index)),
+            Some(node) => has_stopped(node, loss),
+            None => state.nodes.values().all(|node| has_stopped(node.raft_id, loss)),
         };
         let closed = losses.extract_if(.., is_closed).collect();
         let first_open = losses.first().map_or(u64::MAX, |loss| loss.index);

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_cluster_state::state::{ClusterEntry, Node};
-use holdfast_cluster_state::{NodeId, RaftId};
+use holdfast_cluster_state::{NodeId, RaftId, SlotSet};
 use prost::Message as _;
 use raft::eraftpb::ConfChangeV2;
 use raft::{ProgressState, SnapshotStatus};
@@ -132,6 +132,11 @@ impl ConsensusEngine {
             // first entry until a follower has received a snapshot.
             self.resend_lost_snapshots();
         }
+        if !self.established()
+            && let Some(leadership) = &mut self.leadership
+        {
+            leadership.restart_silence(self.clock.patient);
+        }
         if !self.established() || self.lease_timing().is_none() {
             return;
         }
@@ -208,6 +213,12 @@ impl ConsensusEngine {
         }
         let required_index = self.serving.required_index(node.id);
         let serve = alone && leadership.grant(node, now, status, &self.state, required_index, &self.timing);
+        leadership.note_missed(node, now, status, &self.state, &self.timing);
+        // An earlier leader may have closed a loss, and have told only the new owner.
+        let safe_index = status.safe_index.min(status.applied).min(self.state.index);
+        if safe_index > self.serving.safe_index {
+            self.view_stale |= self.serving.release(safe_index, 0, &SlotSet::new());
+        }
         leadership.note_revoked(&status.revoked, &self.serving.losses);
         let lacks_health = status.health != leadership.health;
         let offsets = leadership.some_offsets(&self.state, super::mix(status.sent, now));
@@ -241,7 +252,8 @@ impl ConsensusEngine {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        let closed = leadership.close_losses(&mut self.serving.losses, &self.state, now, over_ms);
+        let closed =
+            leadership.close_losses(&mut self.serving.losses, &self.state, now, &self.timing, over_ms);
         let first_open = self.serving.losses.first();
         let safe_index = first_open.map_or(self.state.index, |loss| loss.index.saturating_sub(1));
         let open = self.serving.open_slots();
@@ -285,7 +297,7 @@ impl ConsensusEngine {
     /// Takes the leases from a grant.
     pub(super) fn take_leases(&mut self, grant: &proto::Grant) {
         // The time `sent` means nothing to another process, even if it has the same restart counter.
-        if grant.process != self.identity.process {
+        if grant.process != self.identity.process || grant.sent > self.clock.eager {
             return;
         }
         self.confirm(grant.applied);
@@ -293,7 +305,7 @@ impl ConsensusEngine {
             .note_answer(grant.sent, grant.applied, self.state.index);
         self.note_leader_index(grant.applied);
         self.note_working_leader(grant.term);
-        let role_until = grant.sent.saturating_add(grant.lease_ms);
+        let role_until = grant.sent + grant.lease_ms.min(u32::MAX.into());
         let slots_until = role_until.max(grant.sent.saturating_add(self.slot_lease_ms));
         self.serving.accepted(slots_until);
         if grant.serve {

@@ -27,6 +27,7 @@ use raft::{INVALID_ID, StateRole};
 
 use super::log::Log;
 use super::ready::decode_proposal;
+use super::serving::Loss;
 use super::{
     ConsensusEngine, ConsensusEvent, NodeMetadata, ProposeError, Restored, Token, decode_meta, mix,
     raft_node, restore, wire,
@@ -201,7 +202,7 @@ impl ConsensusEngine {
         let mut state = ClusterState::clone(&self.state);
         state.era = state.era.max(self.newest_era);
         let log = replay(self.raft.store(), state)
-            .and_then(|state| begin_era(&self.meta, self.raft.store(), state));
+            .and_then(|state| begin_era(&self.meta, self.raft.store(), state, &self.serving.losses));
         let log = match log {
             Ok(log) => log,
             Err(why) => return self.refuse(why),
@@ -223,7 +224,7 @@ impl ConsensusEngine {
 /// Returns an error if the stored state cannot be decoded or the node is not a member of any cluster.
 pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     let (meta, log, state) = replayed(&restored)?;
-    let log = begin_era(&meta, &log, state)?;
+    let log = begin_era(&meta, &log, state, &[])?;
     Ok(Restored {
         meta: restored.meta,
         hard_state: Some(wire::encode_hard_state(&log.hard_state)),
@@ -234,8 +235,13 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
 }
 
 /// Returns the log of a new era, in which this node is the only voter. All other members become learners. If such a
-/// member reconnects, it follows this node and may later become a voter again.
-fn begin_era(meta: &NodeMetadata, log: &Log, mut state: ClusterState) -> Result<Log, Malformed> {
+/// member reconnects, it follows this node and may later become a voter again. The open `losses` stay open.
+fn begin_era(
+    meta: &NodeMetadata,
+    log: &Log,
+    mut state: ClusterState,
+    losses: &[Loss],
+) -> Result<Log, Malformed> {
     let reached = state
         .era
         .max(log.hard_state.term >> ERA_TERM_BITS)
@@ -253,6 +259,8 @@ fn begin_era(meta: &NodeMetadata, log: &Log, mut state: ClusterState) -> Result<
         .apply(index, &ClusterEntry::SetVoters { voters })
         .map_err(|_| Malformed("this node is not a member of a cluster"))?;
     let members = state.nodes.values().map(|node| node.raft_id);
+    let mut encoded = codec::encode_state(&state);
+    encoded.losses = losses.iter().map(Loss::encode).collect();
     let snapshot = wire::decode_snapshot(proto::Snapshot {
         index,
         term,
@@ -261,7 +269,7 @@ fn begin_era(meta: &NodeMetadata, log: &Log, mut state: ClusterState) -> Result<
             learners: members.filter(|id| *id != meta.raft_id).collect(),
             ..proto::Members::default()
         }),
-        data: codec::encode_state(&state).encode_to_vec().into(),
+        data: encoded.encode_to_vec().into(),
     })?;
     let (vote, commit) = (meta.raft_id, index);
     Ok(Log::new(

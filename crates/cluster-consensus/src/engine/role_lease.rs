@@ -299,7 +299,7 @@ impl ConsensusEngine {
         let Some(replica) = role.replicas.get_mut(&from) else {
             return;
         };
-        if grant.lease_ms == 0 || grant.sent <= replica.answered {
+        if grant.lease_ms == 0 || grant.sent <= replica.answered || grant.sent > self.clock.eager {
             return;
         }
         if is_in_sync {
@@ -312,7 +312,9 @@ impl ConsensusEngine {
                 .note((2 * gap_ms).saturating_mul(self.timing.failover_ms) / self.timing.lease_ms);
         }
         *replica = Replica {
-            lease_until: replica.lease_until.max(grant.sent.saturating_add(grant.lease_ms)),
+            lease_until: replica
+                .lease_until
+                .max(grant.sent + grant.lease_ms.min(u32::MAX.into())),
             answered: grant.sent,
             heard_at: self.clock.patient,
         };

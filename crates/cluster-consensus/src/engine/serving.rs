@@ -24,6 +24,8 @@ pub(crate) struct Loss {
     pub old_owner: Option<RaftId>,
     /// The new owner, if known. The leader tells it at once when the loss is closed.
     pub new_owner: Option<RaftId>,
+    /// The length of the previous owner's slot lease, in ms. That node may leave the state before the lease expires.
+    pub slot_lease_ms: u64,
     /// The slots, as inclusive ranges.
     slots: Vec<(u16, u16)>,
     /// The in-sync replicas of the previous owner, each of which can revoke its role lease.
@@ -141,6 +143,9 @@ impl Serving {
                         index,
                         old_owner: old_owner.and_then(member),
                         new_owner: new_owner.and_then(member),
+                        slot_lease_ms: old_owner
+                            .and_then(|id| state.nodes.get(&id))
+                            .map_or(0, |node| node.profile.slot_lease_ms),
                         slots: slots.ranges(),
                         grantors: in_sync.iter().copied().filter_map(member).collect(),
                         revoked_at: None,
@@ -285,6 +290,7 @@ impl Loss {
             old_owner: self.old_owner.unwrap_or(0),
             slots: bounds.map(u32::from).collect(),
             grantors: self.grantors.clone(),
+            slot_lease_ms: self.slot_lease_ms,
         }
     }
 
@@ -295,6 +301,7 @@ impl Loss {
             new_owner: None,
             slots: codec::decode_slots(&message.slots)?.ranges(),
             grantors: message.grantors.clone(),
+            slot_lease_ms: message.slot_lease_ms,
             revoked_at: None,
         })
     }

@@ -51,6 +51,7 @@ impl ConsensusEngine {
                 .take(MAX_REVOKED)
                 .collect(),
             backs_off: self.role.backs_off(),
+            safe_index: self.serving.safe_index,
         }
     }
 
@@ -86,7 +87,7 @@ impl ConsensusEngine {
         if next_chance > last.sent + self.timing.status_ms {
             return true;
         }
-        (status.sent, status.health) = (last.sent, last.health);
+        (status.sent, status.health, status.safe_index) = (last.sent, last.health, last.safe_index);
         // An election compares offsets only if no in-sync replica can be promoted.
         let group = self.state.node_group_of(self.meta.node);
         let is_in_sync = group.is_some_and(|group| group.in_sync.contains(&self.meta.node));
