@@ -74,6 +74,12 @@ fn migrate_does_not_move_a_key_from_two_copies_to_one() -> Result<()> {
     nodes[SOURCE].ok(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", nodes.id(TARGET)))?;
     let host = nodes.address(TARGET).ip().to_string();
     let migrate = ["MIGRATE", &host, &port, "k", "0", "2000", "REPLACE"];
+    // A transfer that is not confirmed leaves no copy that could outlive the key.
+    nodes[TARGET].ok("ACL SETUSER mover on >pw ~* +@all -wait")?;
+    let reply = nodes[SOURCE].call(&[&migrate[..], &["AUTH2", "mover", "pw"]].concat())?;
+    ensure!(matches!(&reply, Reply::Error(_)), "{reply:?}");
+    assert_eq!(nodes[TARGET].call(&["DBSIZE"])?, Reply::Integer(0));
+
     nodes.terminate(3)?;
     let reply = nodes[SOURCE].call(&migrate)?;
     ensure!(

@@ -373,7 +373,11 @@ async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool, re
             Err(error) => Err(error.clone()),
         };
         if let Err(error) = confirmed {
-            arrived.clear();
+            // The keys stay here. Their copies must go, or a key that is deleted here later would come back.
+            let copies: Vec<_> = arrived.drain(..).map(|i| dumps[i].deletion()).collect();
+            if ended.is_ok() && target.deliver(&copies, replace, |_, _| {}).await.is_err() {
+                tracing::warn!("A failed MIGRATE may have left copies on its target. Repeat it with REPLACE");
+            }
             refused = refused.or(Some(error));
         }
     }
@@ -479,8 +483,9 @@ impl BackgroundMigrate {
 
     async fn transfer_keys(&mut self, target: &mut MigrateTarget) -> Result<(), MigrateError> {
         let (mut replace, mut refused) = (self.plan.replace, None);
+        let replicas = self.plan.required_replicas()?;
         for round in 0..MAX_SEND_ROUNDS {
-            let (began, replicas) = (Instant::now(), self.plan.required_replicas()?);
+            let began = Instant::now();
             let mut sent = send(target, &self.dumps, replace, replicas).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
             if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.time_limit {

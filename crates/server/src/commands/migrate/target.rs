@@ -30,6 +30,16 @@ pub struct DumpedKey {
 }
 
 impl DumpedKey {
+    /// Returns the request to delete this key on the target.
+    pub fn deletion(&self) -> Self {
+        Self {
+            key: self.key.clone(),
+            payload: None,
+            protection: None,
+            ..*self
+        }
+    }
+
     /// Converts the target's error reply to a `TargetError`. If the reply suggests that the target cannot read the
     /// payload's RDB format, the name of that format is added to the message.
     pub fn refusal(&self, reply: String) -> TargetError {
@@ -224,15 +234,17 @@ impl MigrateTarget {
     /// Waits until `replicas` of the target's replicas have the keys that were delivered.
     pub async fn confirm(&mut self, replicas: usize) -> Result<(), TargetError> {
         let wait_ms = (self.client.limits.timeout / 2).as_millis().max(1).to_string();
+        self.busy = true;
         self.client
             .queue(&[b"WAIT", replicas.to_string().as_bytes(), wait_ms.as_bytes()]);
         self.flush().await?;
-        let line = match self.client.status().await {
-            Ok(line) => line,
-            Err(ClientError::Refused(message)) => return Err(TargetError::Refused(message)),
+        let answer = match self.client.status().await {
+            Ok(line) => Ok(line),
+            Err(ClientError::Refused(message)) => Err(TargetError::Refused(message)),
             Err(_) => return Err(TargetError::Read),
         };
-        match line.strip_prefix(b":").and_then(parse_i64) {
+        self.busy = false;
+        match answer?.strip_prefix(b":").and_then(parse_i64) {
             Some(count) if count >= replicas as i64 => Ok(()),
             Some(_) | None => Err(TargetError::Unconfirmed),
         }
