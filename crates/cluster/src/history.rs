@@ -13,7 +13,7 @@ use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
 
-use crate::{Cluster, in_sync};
+use crate::Cluster;
 
 /// Suffix after `dbfilename` for the snapshot that holds lost writes.
 const LOST_WRITES_SUFFIX: &str = ".lost-writes";
@@ -124,7 +124,8 @@ pub(crate) fn leaves_promotion_to_others(cluster: &Cluster, group: &NodeGroup) -
 pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
     let config = &cluster.engine.config;
     FailoverProfile {
-        needs_replica: in_sync::required_replicas(config, &cluster.view()) > 0,
+        // `auto` is left out: an election waits without a limit only if the operator has asked for that.
+        needs_replica: config.min_in_sync_replicas().is_some_and(|count| count > 0),
         declines_promotion: config.cluster_replica_no_failover()
             || config.replica_priority() == 0
             || cluster.engine.shutdown_elapsed().is_some(),
