@@ -21,7 +21,6 @@ use parking_lot::Mutex;
 use crate::Engine;
 use crate::admission::Denial;
 use crate::client::flag;
-use crate::observe::runs_script;
 use crate::registry::{CommandEntry, Registry};
 use crate::routing::failover_time;
 use crate::session::Session;
@@ -141,9 +140,11 @@ fn disconnect_listeners(engine: &Engine, obstacle: Obstacle) {
         let is_exempt = || {
             obstacle != Obstacle::FailedDisk && client.account().is_some_and(|account| is_operator(&account))
         };
+        // A primary keeps its replicas, because its lease may be the only one that is late.
         let listens = [flag::PUBSUB, flag::MONITOR, flag::TRACKING]
             .into_iter()
-            .any(|bit| client.has_flag(bit));
+            .any(|bit| client.has_flag(bit))
+            || (client.has_flag(flag::REPLICA) && engine.role.is_replica());
         if listens && !client.has_flag(flag::GUEST) && !is_exempt() {
             client.kill();
         }
@@ -218,7 +219,8 @@ pub(crate) fn check_forwarded(session: &Session, w: &Worker, entry: &CommandEntr
 fn is_harmless(entry: &CommandEntry) -> bool {
     entry.is_any(Flags::STALE | Flags::HEALTH_CHECK)
         && !entry.is_any(Flags::ADMIN | Flags::PUBSUB | Flags::READONLY | Flags::WRITE)
-        && !runs_script(entry)
+        && entry.spec.group != CommandGroup::Scripting
+        && entry.spec.name != "cluster|getkeysinslot"
 }
 
 /// Returns `true` if the command administers this node and reveals no data. That excludes MONITOR and PSYNC.
