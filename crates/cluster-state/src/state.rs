@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 pub use dropping::{DropRefusal, Dropped, Observed};
-pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
+pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer, is_deleted_user};
 pub use fork::{Fork, ForkName};
 pub use former::{Former, FormerCluster};
 pub use intent::{Departure, DepartureCause, Intent, Shape};
@@ -110,7 +110,7 @@ pub struct ClusterState {
     pub migrations: BTreeMap<MigrationId, Migration>,
     /// Recently finished migrations, oldest first.
     pub finished_migrations: VecDeque<Migration>,
-    /// Rules of cluster-wide users, by name. This crate does not parse them. Empty rules mark a deleted user.
+    /// Rules of cluster-wide users, by name. This crate does not parse them, apart from [`is_deleted_user`].
     pub acl: BTreeMap<Bytes, Bytes>,
     /// Function library code, by name.
     pub functions: BTreeMap<Bytes, Bytes>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_acl::{Account, User};
+use holdfast_cluster_state::state::is_deleted_user;
 use holdfast_engine::client::{Names, flag};
 use holdfast_engine::session::{Replies, Session};
 use holdfast_engine::tracking::{self, TrackingOptions};
@@ -89,7 +90,7 @@ impl Login {
     pub(crate) fn account(&self, engine: &Engine) -> Result<Option<Arc<Account>>, String> {
         let view = engine.routing.get().map(|routing| routing.view());
         let shared = view.as_ref().and_then(|view| view.state.acl.get(&self.user[..]));
-        if shared.is_some_and(|rules| rules.is_empty()) {
+        if shared.is_some_and(|rules| is_deleted_user(rules)) {
             return Ok(None);
         }
         let is_same = |own: &Arc<Account>| shared.is_some() || rules_of(&own.user(), engine) == self.rules;

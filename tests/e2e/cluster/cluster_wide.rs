@@ -599,6 +599,24 @@ fn a_configured_login_yields_only_to_a_change_that_replaces_it() -> Result<()> {
 }
 
 #[test]
+fn a_configured_password_stays_revoked_when_a_deleted_name_is_used_again() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[])?;
+    std::fs::write(nodes[1].dir().join("users.acl"), "user ann on >old +ping\n")?;
+    nodes.set_at_next_start(1, "aclfile", "users.acl");
+    nodes.kill(1);
+    nodes.restart_node(1)?;
+    let mut client = nodes[0].connect()?;
+    commit(&mut client, "ACL SETUSER ann on >old +ping")?;
+    assert_eq!(nodes[0].call(&["ACL", "DELUSER", "ann"])?, Reply::Integer(1));
+    commit(&mut client, "ACL SETUSER ann on >new +ping")?;
+    wait_until("the node has the new password", || {
+        accepts(&nodes[1], "ann", "new")
+    })?;
+    ensure!(!accepts(&nodes[1], "ann", "old")?);
+    Ok(())
+}
+
+#[test]
 fn an_open_node_cannot_change_the_users_of_a_protected_one() -> Result<()> {
     let nodes = Cluster::without_slots(2, &[("cluster-bus-secret", "a-secret-for-the-bus")])?;
     nodes[1].ok("CONFIG SET requirepass pw")?;

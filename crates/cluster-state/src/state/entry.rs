@@ -251,7 +251,7 @@ pub enum ClusterEntry {
         user: Bytes,
         /// The complete rules in ACL SAVE format, with hashed passwords.
         ///
-        /// An empty value deletes the user on all nodes. The cluster keeps the empty value as a tombstone, because some
+        /// A value that [`is_deleted_user`] deletes the user on all nodes. The cluster keeps it as a tombstone, because some
         /// nodes may still define the user in their files. `None` removes the cluster's record of the user.
         rules: Option<Bytes>,
     },
@@ -316,6 +316,11 @@ pub enum MemberChange<'a> {
     Leave(NodeId),
     /// Replaces the set of voters. See [`ClusterEntry::SetVoters`].
     Voters(&'a [NodeId]),
+}
+
+/// Returns `true` if the text of a cluster-wide user marks it as deleted: no rule follows its earlier passwords.
+pub fn is_deleted_user(text: &[u8]) -> bool {
+    text.is_empty() || text.ends_with(b" resetpass ")
 }
 
 impl ClusterEntry {

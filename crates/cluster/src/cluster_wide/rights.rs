@@ -123,6 +123,7 @@ pub(crate) fn allow_open_user(cluster: &Cluster, user: &[u8]) -> Result<(), Plan
     let engine = &cluster.engine;
     // If the cluster state has closed the user since, the client's login is older than the password.
     let is_closed_everywhere = cluster.view().state.acl.get(user).is_some_and(|rules| {
+        let rules = super::stored_user::current_rules(rules);
         acl::user_from_rules(user, rules, &acl::defaults(&engine.config)).is_ok_and(|user| !user.is_open())
     });
     if is_closed_everywhere || engine.acl.configured.protected(user).is_none() {

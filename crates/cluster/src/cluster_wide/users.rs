@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use holdfast_cluster_state::state::is_deleted_user;
 use holdfast_engine::Engine;
 use holdfast_engine::acl::{self, User, defaults};
 
@@ -24,7 +25,7 @@ pub(super) fn follow(
 ) {
     let known = |name: &Bytes| before.and_then(|before| before.get(name));
     for (name, rules) in now.iter().filter(|(name, rules)| known(name) != Some(*rules)) {
-        if rules.is_empty() {
+        if is_deleted_user(rules) {
             remove(engine, cluster_wide, name);
         } else {
             set(engine, cluster_wide, name, rules);
@@ -33,7 +34,7 @@ pub(super) fn follow(
     let left: Vec<_> = before
         .into_iter()
         .flatten()
-        .filter(|(name, rules)| !rules.is_empty() && !now.contains_key(*name))
+        .filter(|(name, rules)| !is_deleted_user(rules) && !now.contains_key(*name))
         .map(|(name, _)| String::from_utf8_lossy(name))
         .collect();
     if !left.is_empty() {
@@ -53,7 +54,7 @@ pub(super) fn reapply(
     now: &Table,
 ) {
     for name in names {
-        if let Some(rules) = now.get(&name[..]).filter(|rules| !rules.is_empty()) {
+        if let Some(rules) = now.get(&name[..]).filter(|rules| !is_deleted_user(rules)) {
             set(engine, cluster_wide, name, rules);
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{ClusterChange, ClusterEntry, ClusterState, Outcome, Rejected};
 use crate::Feature;
 use crate::state::patch::{self, Piece};
-use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES};
+use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES, is_deleted_user};
 
 static DEFAULT_USER: Bytes = Bytes::from_static(b"default");
 
@@ -94,8 +94,8 @@ impl ClusterState {
 
     pub(super) fn set_acl(&mut self, user: &Bytes, rules: Option<&Bytes>) -> Outcome {
         if self.acl.len() >= MAX_BLOBS && rules.is_some() && !self.acl.contains_key(user) {
-            // Make room for the new user by dropping the record of a deleted user (one with empty rules).
-            let deleted = self.acl.iter().find(|(_, rules)| rules.is_empty());
+            // Make room for the new user by dropping the record of a deleted user.
+            let deleted = self.acl.iter().find(|(_, rules)| is_deleted_user(rules));
             if let Some(name) = deleted.map(|(name, _)| name.clone()) {
                 self.acl.remove(&name);
             }

@@ -22,7 +22,7 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
         None => Effect::AddsUser,
     };
     later(call, effect, async move {
-        let derive = || Ok(put(&server, &name, &user_after(&server, &name, &rules)?));
+        let derive = || Ok(put(&server, &name, Some(&user_after(&server, &name, &rules)?)));
         propose_derived(&server, derive)
             .await
             .map_err(|error| error.to_string())?;
@@ -42,7 +42,7 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> 
         for name in names {
             if server.engine.acl.users.get(&name).is_some() {
                 count += 1;
-                propose(&server, gone(&name)).await?;
+                propose(&server, put(&server, &name, None)).await?;
             }
         }
         Ok(Answer::Int(count))
@@ -73,15 +73,15 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     let mut changes: Vec<ClusterEntry> = declared
         .iter()
         .filter(|declared| text_now(&declared.name) != Some(declared.user.text()))
-        .map(|declared| put(server, &declared.name, &declared.user))
+        .map(|declared| put(server, &declared.name, Some(&declared.user)))
         .collect();
     let is_declared = |account: &Account| declared.iter().any(|d| *d.name == *account.name());
     for account in now.iter().filter(|account| !is_declared(account)) {
         let first = User::unlimited(&defaults(&server.engine.config));
         match account.name() {
             b"default" if account.user().text() == first.text() => {}
-            b"default" => changes.push(put(server, account.name(), &first)),
-            name => changes.push(gone(name)),
+            b"default" => changes.push(put(server, account.name(), Some(&first))),
+            name => changes.push(put(server, name, None)),
         }
     }
     for change in changes {
@@ -111,7 +111,7 @@ pub(super) fn default_rules_with_password(
         password => [b">", password].concat(),
     };
     let user = user_after(server, b"default", &[b"resetpass".to_vec(), rule])?;
-    Ok(stored_text(server, b"default", &user))
+    Ok(stored_text(server, b"default", Some(&user)))
 }
 
 fn user_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<User, PlaneError> {
@@ -122,7 +122,7 @@ fn user_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<User, P
 }
 
 /// Returns the text of `user` for the cluster state. It replaces the passwords that the cluster and this node have.
-fn stored_text(server: &Server, name: &[u8], user: &User) -> bytes::Bytes {
+fn stored_text(server: &Server, name: &[u8], user: Option<&User>) -> bytes::Bytes {
     let acl = &server.engine.acl;
     let previous = server
         .cluster
@@ -134,16 +134,10 @@ fn stored_text(server: &Server, name: &[u8], user: &User) -> bytes::Bytes {
     stored_user::encode(user, &previous.unwrap_or_default(), &replaced)
 }
 
-fn put(server: &Server, name: &[u8], user: &User) -> ClusterEntry {
+/// Returns the entry that sets the user, or deletes it if `user` is `None`.
+fn put(server: &Server, name: &[u8], user: Option<&User>) -> ClusterEntry {
     ClusterEntry::Acl {
         user: name.to_vec().into(),
         rules: Some(stored_text(server, name, user)),
-    }
-}
-
-fn gone(name: &[u8]) -> ClusterEntry {
-    ClusterEntry::Acl {
-        user: name.to_vec().into(),
-        rules: Some(bytes::Bytes::new()),
     }
 }
