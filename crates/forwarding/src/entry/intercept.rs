@@ -129,6 +129,10 @@ impl Entry {
             };
         }
         let is_admitted = session.admit_relayed(entry, plan.frame, w);
+        // A node that is cut off refuses a request before it looks for the owner.
+        if !is_admitted && !session.engine.acl.lease.is_valid(w.steady_ms) {
+            self.stats.failed += 1;
+        }
         if is_admitted && let Err(error) = &slot {
             if is_exec {
                 session.discard();
