@@ -8,6 +8,7 @@ use super::client::Routed;
 use super::{Cluster, NODE_QUERY_TIMEOUT, Setup, tags};
 use crate::client::Client;
 use crate::clocks::ahead;
+use crate::reply::Reply;
 use crate::wait::wait_until;
 
 /// How far each of the six nodes' wall clocks is ahead of the real clock, in seconds.
@@ -93,11 +94,14 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<usize> {
         .with_context(|| cluster.logs())?;
         // In the first round node 0 believes that it is a primary, and in the second round it is a replica.
         wait_until("the node stops redirecting clients by its old view", || {
-            let reason = cluster.cluster_info(0, "cluster_fail_reason")?;
-            Ok(reason.contains("cannot write its cluster-config-file"))
+            let reply = Client::connect(cluster.addresses()[0])?.call(&["GET", "a"])?;
+            Ok(matches!(reply, Reply::Error(text) if text.starts_with(b"CLUSTERDOWN")))
         })?;
-        let reply = Client::connect(cluster.addresses()[0])?.call(&["GET", "a"])?;
-        ensure!(format!("{reply:?}").contains("CLUSTERDOWN"), "{reply:?}");
+        let reason = cluster.cluster_info(0, "cluster_fail_reason")?;
+        ensure!(
+            reason.contains("cannot write its cluster-config-file"),
+            "{reason}"
+        );
         // Do not ask node 0 for the slot map. Its disk is full, so it still believes that it owns its old slots.
         let connect = cluster.connect_from(cluster.clients(), NODE_QUERY_TIMEOUT);
         let mut client = Routed::new(connect, cluster.addresses().split_off(1), NODE_QUERY_TIMEOUT);
