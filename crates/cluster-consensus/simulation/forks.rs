@@ -51,6 +51,8 @@ pub fn take_over_from_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
 pub fn fork_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
     let mut world = two_node_groups(seed)?;
     let (name, is_partial) = ("staging".parse()?, seed % 2 == 1);
+    // The primaries of a partial fork give up the in-sync replicas that were not copied.
+    world.primary_wait_ms = 1000;
     let copies = start_copies(&mut world, if is_partial { 3 } else { 5 }, |files| {
         // The bug: the copies keep their identity.
         match is_buggy {

@@ -185,6 +185,9 @@ pub struct World {
     /// Number of CLUSTER MEET requests that have succeeded.
     pub meetings: usize,
     pub trace: bool,
+    /// The `cluster-primary-wait-time` of the nodes that start from now on. Most scenarios may lose no copy, so the default
+    /// has no limit.
+    pub primary_wait_ms: u64,
 }
 
 impl World {
@@ -221,6 +224,7 @@ impl World {
             voting: Voting::Auto,
             placement_bug: None,
             meetings: 0,
+            primary_wait_ms: u64::MAX,
             trace: std::env::var_os("SIMULATION_TRACE").is_some(),
         }
     }
@@ -394,9 +398,8 @@ impl World {
         let incarnation = machine.incarnation;
         self.say(|| format!("n{node} starts"));
         self.perform(node, output);
-        // No copy may be lost in these scenarios, so elections wait without a limit.
         let profile = FailoverProfile {
-            wait_ms: u64::MAX,
+            wait_ms: self.primary_wait_ms,
             slot_lease_ms: self.slot_lease_ms,
             ..FailoverProfile::default()
         };

@@ -61,7 +61,10 @@ pub fn recover_from_two_lost_zones(seed: u64, bug: Option<PlacementBug>) -> Resu
     world.run(SECOND);
     // Only one survivor is left to tell the old voters about the recovery, and it has no leader.
     survivors[1..].iter().for_each(|node| world.kill(*node));
+    // Their primaries would otherwise wait for the survivors, whatever the voters do.
+    world.primary_wait_ms = 0;
     lost.iter().for_each(|node| world.start(*node));
+    world.primary_wait_ms = u64::MAX;
     let serves = |world: &World| {
         PROBES
             .iter()
