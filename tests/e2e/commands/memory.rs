@@ -199,8 +199,12 @@ fn check(what: &str, server: &Server) -> Result<()> {
     wait_until(&format!("used_memory is right after {what}"), || {
         let used = ask::number(&mut client, "memory", "used_memory")?;
         let allocated = ask::number(&mut client, "memory", "allocator_allocated")?;
-        // Allow some difference, because the allocator also counts its per-thread caches.
-        Ok(used.abs_diff(allocated) < allocated / 20 + 3 * MB)
+        // The allocator also counts its per-thread caches, which an idle thread never empties.
+        let stats = client.command("MEMORY MALLOC-STATS")?;
+        let mut lines = stats.text().context("statistics")?.lines();
+        let cached = lines.find_map(|line| line.strip_prefix("tcache_bytes:"));
+        let allocated = allocated.saturating_sub(cached.context("tcache_bytes")?.trim().parse()?);
+        Ok(used.abs_diff(allocated) < allocated / 20 + 2 * MB)
     })
 }
 
