@@ -566,7 +566,10 @@ fn a_replica_that_has_dropped_its_data_has_no_offset_and_keeps_its_file() -> Res
     let server = Server::start(Role::Subject, &options)?;
     follow(&server, primary.address())?;
     wait_for_link(&server)?;
-    assert_eq!(server.connect()?.command("SAVE")?, Reply::ok());
+    // The server may already be saving the data of the full sync.
+    wait_until("the data is saved", || {
+        Ok(server.connect()?.command("SAVE")? == Reply::ok())
+    })?;
     ensure!(cut_link(&server)?);
     assert_eq!(primary.wait_for_psyncs(3)?[2], ["?", "-1"]);
     assert_eq!(keys(&server)?, 0);
