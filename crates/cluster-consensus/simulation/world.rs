@@ -713,7 +713,7 @@ impl World {
             ready: !follows || machine.whole,
             priority: 100,
         };
-        self.input(node, ConsensusInput::Report(report));
+        self.input(node, ConsensusInput::Report { report, age_ms: 0 });
     }
 
     /// Returns `true` if the node holds a lease as the primary of its node group.

@@ -147,6 +147,8 @@ pub struct ConsensusEngine {
     /// The status that this node has sent last.
     last_status: proto::Status,
     report: DataPlaneReport,
+    /// The time at which the server has made `report`, on the `eager` clock.
+    reported_at: u64,
     /// The server's settings that decide failovers. `None` until the server has reported them.
     profile: Option<FailoverProfile>,
     /// True while the server is unable to answer clients.
@@ -279,6 +281,7 @@ impl ConsensusEngine {
             census: None,
             leadership: None,
             report: DataPlaneReport::default(),
+            reported_at: 0,
             profile: None,
             is_server_stalled: false,
             joining,
@@ -349,9 +352,10 @@ impl ConsensusEngine {
                 self.persisted(number);
                 self.request_join_if_due();
             }
-            ConsensusInput::Report(report) => {
+            ConsensusInput::Report { report, age_ms } => {
                 self.status_due |= (report.ready, report.source) != (self.report.ready, self.report.source);
                 self.report = report;
+                self.reported_at = self.clock.eager.saturating_sub(age_ms);
             }
             ConsensusInput::Profile(profile) => self.set_profile(profile),
             ConsensusInput::Stalled(is_stalled) => self.is_server_stalled = is_stalled,

@@ -88,7 +88,12 @@ pub enum ConsensusInput {
     /// Every [`Persist`] up to and including this sequence number is on disk.
     Persisted(u64),
     /// The server reports the state of its data set.
-    Report(DataPlaneReport),
+    Report {
+        /// The state.
+        report: DataPlaneReport,
+        /// The time since the server has read it.
+        age_ms: u64,
+    },
     /// The server reports its settings that decide failovers.
     Profile(FailoverProfile),
     /// The server reports whether it is unable to answer clients.

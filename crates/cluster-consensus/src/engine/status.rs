@@ -23,6 +23,10 @@ impl ConsensusEngine {
         // Report no data until the restart counter (`boot`) is on disk. If the node restarted before that, it would
         // reuse the counter value, and the leader would not notice the restart.
         let is_boot_saved = self.persisted_number > 0;
+        // A replica may have acknowledged writes just before a pause. An election must not take its report from before
+        // those writes for its whole history, so it counts as loading until the next report.
+        let is_outdated = !self.state.is_primary(self.meta.node)
+            && self.clock.eager.saturating_sub(self.reported_at) > self.timing.lease_ms;
         proto::Status {
             sent: self.clock.eager,
             boot: self.meta.boot,
@@ -31,7 +35,7 @@ impl ConsensusEngine {
             offset: self.report.position.offset,
             history: self.report.position.history,
             ready: self.report.ready && is_boot_saved,
-            source: if is_boot_saved {
+            source: if is_boot_saved && !is_outdated {
                 self.report.source as u32
             } else {
                 0

@@ -141,7 +141,10 @@ impl Driver {
         let inputs = [
             reports.profile.map(ConsensusInput::Profile),
             reports.is_stalled.map(ConsensusInput::Stalled),
-            reports.data.map(ConsensusInput::Report),
+            reports.data.map(|(report, at_ms)| ConsensusInput::Report {
+                report,
+                age_ms: monotonic_ms().saturating_sub(at_ms),
+            }),
         ];
         inputs
             .into_iter()

@@ -43,7 +43,8 @@ pub(super) struct DriverShared {
 /// What the server reports many times a second. The driver reads it at its next tick, which saves a wakeup.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    pub data: Option<DataPlaneReport>,
+    /// The report, and its time on the monotonic clock.
+    pub data: Option<(DataPlaneReport, u64)>,
     pub profile: Option<FailoverProfile>,
     pub is_stalled: Option<bool>,
 }
@@ -209,7 +210,7 @@ impl ClusterHandle {
     /// Reports this node's replication offset and readiness. Call this several times per `failover_ms`. Also call it as
     /// soon as the node starts or stops having a complete data set.
     pub fn report(&self, report: DataPlaneReport) {
-        self.shared.reports.lock().data = Some(report);
+        self.shared.reports.lock().data = Some((report, monotonic_ms()));
     }
 
     /// Reports this node's settings that decide failovers.

@@ -70,7 +70,7 @@ impl Nodes {
                 ready: true,
                 priority: 100,
             };
-            nodes.input(usize::from(node), ConsensusInput::Report(report));
+            nodes.input(usize::from(node), ConsensusInput::Report { report, age_ms: 0 });
         }
         nodes
     }
