@@ -124,6 +124,7 @@ mod tests {
         let mut features = Features::default();
         for setting in cell.split('`').skip(1).step_by(2) {
             features.add(&setting.replace(' ', "="));
+            features.add(setting.split(' ').next().unwrap());
         }
         if cell.starts_with("cluster") {
             features.add("cluster");
