@@ -232,7 +232,8 @@ fn requests_fail_when_no_primary_comes_back() -> Result<()> {
         client,
         &[
             ("SELECT 1", "+OK"),
-            ("SET a 1", "-CLUSTERDOWN The cluster is down: node"),
+            // The reason is the missing primary, or by now the missing leader.
+            ("SET a 1", "-CLUSTERDOWN "),
         ],
     )?;
     cluster.resume(0)?;
