@@ -132,6 +132,7 @@ impl Entry {
         // A node that is cut off refuses a request before it looks for the owner.
         if !is_admitted && !session.engine.acl.lease.is_valid(w.steady_ms) {
             self.stats.failed += 1;
+            self.forwarding.count(self.lane, &mut self.stats);
         }
         if is_admitted && let Err(error) = &slot {
             if is_exec {
