@@ -322,7 +322,9 @@ fn an_outage_leaves_no_stale_cache_watch_or_pop() -> Result<()> {
     cluster.resume(1)?;
 
     while next(&mut cacher)? != ":1" {}
-    assert_eq!(next(&mut cacher)?, r#">2 "invalidate" _"#);
+    // A stored reply flushes the cache. If node 1 never got the write, it runs both commands again and tracks the key.
+    expect(&mut other, &[("SET k 1", "+OK")])?;
+    assert!(next(&mut cacher)?.starts_with(r#">2 "invalidate""#));
     expect(&mut watcher, &[("WATCH b", "+OK"), ("UNWATCH", "+OK")])?;
     expect(&mut other, &[("LLEN jobs", ":1"), ("SET b 1", "+OK")])?;
     expect(
