@@ -593,6 +593,11 @@ impl ConsensusEngine {
         &self.state
     }
 
+    /// Returns the number that the next [`Persist`] will have.
+    pub fn next_write_number(&self) -> u64 {
+        self.persist_number + 1
+    }
+
     /// Returns the engine's timing parameters.
     pub fn timing(&self) -> &Timing {
         &self.timing

@@ -174,7 +174,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         waiting: Default::default(),
         next_token: 0,
         meetings: Vec::new(),
-        resetting: None,
+        resets: Vec::new(),
         charge: Default::default(),
     };
     let parts = bus::Parts {

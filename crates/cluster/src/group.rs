@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_base_net::{bind, tls};
 use holdfast_cluster_consensus::engine::{
@@ -38,6 +38,10 @@ use crate::seeds::seeds;
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 10_000;
 /// The reason that a node gives for `cluster_state:fail` while its disk keeps it from applying committed entries.
 const STALE_VIEW: &str = "this node cannot write its cluster-config-file, so it does not know the current slot owners. Check its disk";
+/// Maximum time for which CLUSTER RESET waits for the disk.
+const RESET_TIMEOUT: Duration = Duration::from_secs(15);
+const RESET_NOT_SAVED: &str = "this node has left its cluster, but has not written that to its cluster-config-file yet. \
+    A restart would undo it. Check its disk";
 
 /// The Raft-based control plane.
 #[derive(Debug)]
@@ -306,8 +310,15 @@ impl ClusterControl for RaftControlPlane {
                 let node = hard.then(|| NodeId::from_bytes(rng.random()));
                 (node, NodeGroupId::from_bytes(rng.random()))
             };
-            handle.reset(node, node_group).await;
-            Ok(())
+            if let Some(reason) = handle.status().halted {
+                return Err(PlaneError::Failed(format!(
+                    "this node takes no part in the cluster: {reason}"
+                )));
+            }
+            let saved = tokio::time::timeout(RESET_TIMEOUT, handle.reset(node, node_group));
+            saved
+                .await
+                .map_err(|_| PlaneError::Failed(RESET_NOT_SAVED.into()))
         })
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::wait::wait_until;
@@ -487,6 +488,19 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
         Ok(info.contains(&format!("cluster_raft_leader:{id}")) && knows(&nodes[1], 3)?)
     })?;
     check_can_commit(&nodes[..2], "AK")
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_reset_that_was_answered_survives_a_crash() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[])?;
+    let slow_disk = Failing::begin(nodes[1].server()?, "pwrite64", None, "delay_enter=200000")?;
+    nodes[1].ok("CLUSTER RESET SOFT")?;
+    nodes.kill(1);
+    slow_disk.abandon();
+    nodes.restart_on_new_port(1)?;
+    ensure!(knows(&nodes[1], 1)?, "the node is a member again");
+    Ok(())
 }
 
 #[test]

@@ -55,9 +55,8 @@ pub(super) struct Driver {
     pub waiting: HashMap<Token, oneshot::Sender<Result<Applied, ProposeError>>>,
     pub next_token: Token,
     pub meetings: Vec<PendingMeet>,
-    /// `Some` while a CLUSTER RESET is in progress. The driver replies on this channel after it has published the new
-    /// view.
-    pub resetting: Option<oneshot::Sender<()>>,
+    /// Each pending CLUSTER RESET, with the number of the write that makes it durable.
+    pub resets: Vec<(u64, oneshot::Sender<()>)>,
     /// Keeps the log and the state from counting toward `maxmemory`.
     pub charge: MemoryCharge,
 }
@@ -102,7 +101,12 @@ impl Driver {
                     ConsensusInput::Tick
                 }
                 number = self.written.recv() => match number {
-                    Some(number) => ConsensusInput::Persisted(number),
+                    Some(number) => {
+                        for (_, answer) in self.resets.extract_if(.., |(write, _)| *write <= number) {
+                            let _ = answer.send(());
+                        }
+                        ConsensusInput::Persisted(number)
+                    }
                     None => return,
                 },
                 command = self.queue.recv() => match command {
@@ -111,9 +115,6 @@ impl Driver {
                 },
             };
             self.step(bus, input);
-            if let Some(answer) = self.resetting.take() {
-                let _ = answer.send(());
-            }
         }
     }
 
@@ -183,7 +184,8 @@ impl Driver {
                 ConsensusInput::Meet(address)
             }
             DriverCommand::Reset(node, node_group, answer) => {
-                self.resetting = Some(answer);
+                self.resets.retain(|(_, answer)| !answer.is_closed());
+                self.resets.push((self.engine.next_write_number(), answer));
                 ConsensusInput::Reset { node, node_group }
             }
             DriverCommand::Endpoint(endpoint) => ConsensusInput::Endpoint(endpoint),

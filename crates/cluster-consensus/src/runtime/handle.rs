@@ -194,7 +194,8 @@ impl ClusterHandle {
     }
 
     /// Leaves the cluster and forms a single-node cluster, with a new node ID if one is given. The other nodes are not
-    /// notified, so remove this node with [`ClusterEntry::NodeLeave`] first.
+    /// notified, so remove this node with [`ClusterEntry::NodeLeave`] first. Completes when the change is on disk, which
+    /// never happens if the disk has failed or the node has halted.
     pub async fn reset(&self, node: Option<NodeId>, node_group: NodeGroupId) {
         let (answer, answered) = oneshot::channel();
         if self
