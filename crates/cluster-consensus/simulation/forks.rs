@@ -40,7 +40,59 @@ pub fn take_over_from_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
     commit(&mut world, 0, "original")?;
     world.take_over(copies[0]);
     world.run(5 * SECOND);
+    stall_originals(&mut world);
     check_after_contact(&mut world)
+}
+
+/// Starts copies of a majority without making a fork, and opens the firewall. They have a leader of their own, which keeps
+/// calling the nodes that were not copied. The files are volume snapshots, which no node recognizes as copies. With an odd
+/// seed, one of those nodes restarts as the firewall opens.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn resume_from_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    let copies = start_copies(&mut world, 3, |files| files)?;
+    world.run(5 * SECOND);
+    copies[1..].iter().for_each(|copy| world.meet(*copy, copies[0]));
+    world.meet(copies[1], copies[2]);
+    commit(&mut world, 0, "original")?;
+    commit(&mut world, copies[0], "fork")?;
+    if is_buggy {
+        // No node notices that a message comes from a leader.
+        world.seeded_bug = Some(|envelope| envelope.failover_ms = 0);
+    }
+    let restarted = [3, 4].into_iter().find(|node| !leads(&world, *node));
+    if let Some(node) = restarted.filter(|_| seed % 2 == 1) {
+        world.kill(node);
+        world.start(node);
+    }
+    check_after_contact(&mut world)?;
+    // The copies have become known, so a long election is no opening for them.
+    stall_originals(&mut world);
+    check_after_contact(&mut world)
+}
+
+/// Recovers a cluster from one survivor, which has moved to another address. The lost voters then return, and elect a leader.
+/// The recovery must prevail.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn recover_at_a_new_address(seed: u64) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    world.checks.off = true;
+    ORIGINALS.iter().for_each(|node| world.kill(*node));
+    world.machines[4].moves += 1;
+    world.start(4);
+    world.run(SECOND);
+    world.take_over(4);
+    world.run(3 * SECOND);
+    commit(&mut world, 4, "recovered")?;
+    (0..4).for_each(|node| world.start(node));
+    let has_prevailed = |world: &World| ORIGINALS.iter().all(|node| has(world, *node, "recovered"));
+    world
+        .until(10 * SECOND, "all nodes have the recovered state", has_prevailed)
+        .map(drop)
 }
 
 /// Makes a fork of copies of different ages, and lets it reach its original. With an odd seed, two nodes are not copied,
@@ -69,6 +121,7 @@ pub fn fork_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
     world.run(5 * SECOND);
     let token = world.propose(copies[0], ClusterEntry::setting("fork", "1"));
     world.run(2 * SECOND);
+    stall_originals(&mut world);
     world.isolate(&[]);
     for (copy, original) in copies.iter().zip([1, 2, 3, 4, 0]) {
         world.meet(*copy, original);
@@ -116,6 +169,14 @@ fn start_copies(
     Ok(copies)
 }
 
+/// Leaves the last nodes of the original without a leader for so long that they would follow one that they do not know.
+fn stall_originals(world: &mut World) {
+    let leader = [3, 4].into_iter().find(|node| leads(world, *node));
+    for node in [0, 1, 2].into_iter().chain(leader) {
+        world.pause(node, 4 * SECOND);
+    }
+}
+
 /// Opens the firewall, and checks that the original keeps its state and its slots.
 fn check_after_contact(world: &mut World) -> Result<(), String> {
     world.isolate(&[]);
@@ -125,7 +186,8 @@ fn check_after_contact(world: &mut World) -> Result<(), String> {
         let is_member = status.is_some_and(|status| status.halted.is_none() && status.in_contact);
         is_member && has(world, *node, "original") && !has(world, *node, "fork")
     };
-    match ORIGINALS.iter().all(is_intact) && world.serves(0, 0) && world.serves(1, 16383) {
+    let is_served = |slot| ORIGINALS.iter().any(|node| world.serves(*node, slot));
+    match ORIGINALS.iter().all(is_intact) && is_served(0) && is_served(16383) {
         true => Ok(()),
         false => Err("the original was displaced".into()),
     }
@@ -137,6 +199,12 @@ fn commit(world: &mut World, node: usize, setting: &str) -> Result<(), String> {
     world
         .until(5 * SECOND, "a proposal is committed", is_committed)
         .map(drop)
+}
+
+fn leads(world: &World, node: usize) -> bool {
+    world
+        .engine(node)
+        .is_some_and(|engine| engine.status().role == "leader")
 }
 
 fn has(world: &World, node: usize, setting: &str) -> bool {

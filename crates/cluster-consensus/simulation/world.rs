@@ -681,6 +681,7 @@ impl World {
                 | ConsensusEvent::Confirmed
                 | ConsensusEvent::Restored
                 | ConsensusEvent::Abstaining
+                | ConsensusEvent::RivalLeader(_)
                 | ConsensusEvent::AwaitingSlotLease
                 | ConsensusEvent::Readable(_)
                 | ConsensusEvent::JoinUnanswered { .. } => {}

@@ -210,6 +210,22 @@ fn a_takeover_among_copies_does_not_displace_their_original() {
 }
 
 #[test]
+fn copies_that_elect_a_leader_do_not_displace_their_original() {
+    check_with_seeded_bug(12, simulation::forks::resume_from_copies, "displaced");
+}
+
+#[test]
+fn a_survivor_that_has_moved_prevails_over_the_lost_voters() {
+    for seed in 1..=6 {
+        assert_eq!(
+            simulation::forks::recover_at_a_new_address(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn a_fork_serves_and_leaves_its_original_alone() {
     check_with_seeded_bug(4, simulation::forks::fork_copies, "displaced");
 }

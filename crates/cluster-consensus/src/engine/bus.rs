@@ -56,6 +56,9 @@ impl ConsensusEngine {
         if !self.accepts_level(&envelope, &endpoint, &payload) {
             return Ok(());
         }
+        if self.is_from_rival_leader(&envelope, &endpoint) {
+            return Ok(());
+        }
         if let Payload::Refusal(refusal) = &payload {
             return self.handle_refusal(refusal);
         }

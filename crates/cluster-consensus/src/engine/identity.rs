@@ -15,13 +15,18 @@
 //! A new leader knows no process yet, and neither do the voters that elect it. They ignore a process that may be a copy
 //! until its original has had time to make itself heard.
 //!
+//! Copies of a majority elect a leader of their own, because that is also how a restore looks. A node that has a leader
+//! therefore ignores a *rival leader*: one at an address that the cluster state does not have. If the original of that
+//! node keeps running meanwhile, the rival is ignored for good. Neither side stops the other, because neither can tell
+//! which is the copy.
+//!
 //! An old copy of the log lacks entries and votes that other nodes rely on. A node whose log file is a copy therefore
 //! *abstains* from elections until it has caught up with a leader, or knows the logs of all other voters. The node
 //! recognizes a copy by the file's ID, or learns from another node that its log was once longer.
 //!
 //! Must not know: leases, data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_cluster_state::state::{ClusterEntry, ClusterState, Endpoint, Node};
 use holdfast_cluster_state::{BusAddress, RaftId};
@@ -33,6 +38,8 @@ use crate::proto::{self, envelope::Payload};
 
 /// Interval at which a node reports that it abstains, in ticks.
 const ABSTENTION_REPORT_TICKS: u64 = 80;
+/// Maximum number of rival leaders that a node remembers.
+const MAX_PROVEN_RIVALS: usize = 64;
 
 /// The identity of this process.
 #[derive(Debug)]
@@ -47,10 +54,29 @@ pub(super) struct Identity {
     file_id: u64,
     /// While the file is such a copy: the term and index of the last log entry of each voter that has reported them.
     logs: BTreeMap<RaftId, (u64, u64)>,
-    /// Time of the last message from each member's original process, on the `patient` clock.
-    originals: BTreeMap<RaftId, u64>,
+    /// The ID of each member's original process, and the time of its last message on the `patient` clock.
+    originals: BTreeMap<RaftId, (u64, u64)>,
+    /// The ID of the last process that was accepted as a leader.
+    leader_process: u64,
+    /// Time of the last answer from a leader with a valid lease, on the `patient` clock.
+    confirmed_at: u64,
+    rival_leader: Option<RivalLeader>,
+    /// The IDs of the processes that have led beside this node's own leader. The newest is last.
+    proven_rivals: VecDeque<u64>,
     /// The highest committed index that each voter is known to have had on disk.
     stored: BTreeMap<RaftId, u64>,
+}
+
+/// A process that claims to lead while this node has another leader.
+#[derive(Debug)]
+struct RivalLeader {
+    member: RaftId,
+    process: u64,
+    at: BusAddress,
+    /// The term of this node's own leader at the rival's first message.
+    term: u64,
+    /// Times of the rival's first and last message, on the `patient` clock.
+    heard: (u64, u64),
 }
 
 /// The leader's record of the process that it accepts as a member.
@@ -76,6 +102,10 @@ impl Identity {
             file_id,
             logs: BTreeMap::new(),
             originals: BTreeMap::new(),
+            leader_process: 0,
+            confirmed_at: 0,
+            rival_leader: None,
+            proven_rivals: VecDeque::new(),
             stored: BTreeMap::new(),
         }
     }
@@ -127,13 +157,92 @@ impl ConsensusEngine {
         };
         let is_restart = !process.has_copied_log && BusAddress::from(&node.endpoint) == at.into();
         let is_replaced = process.boot < used_restart_counter(&self.state, node);
-        if !is_replaced && (is_restart || !process.is_unconfirmed) {
-            self.identity.originals.insert(envelope.from, now);
+        let doubt_ms = self.doubt_ms(process.has_copied_log || is_replaced);
+        let original = self.identity.originals.get(&envelope.from).copied();
+        // A rival leader confirms the copies that have elected it.
+        let has_other_process =
+            original.is_some_and(|(id, heard)| id != process.id && now < heard + doubt_ms);
+        if !is_replaced && (is_restart || !(process.is_unconfirmed || has_other_process)) {
+            self.identity.originals.insert(envelope.from, (process.id, now));
             return false;
         }
-        let heard = self.identity.originals.get(&envelope.from).copied().unwrap_or(0);
-        let doubt_ms = self.doubt_ms(process.has_copied_log || is_replaced);
+        let heard = original.map_or(0, |(_, heard)| heard);
         now < heard.max(self.contact.last_contact).saturating_add(doubt_ms)
+    }
+
+    /// Returns `true` if the message must be ignored, because it comes from a rival leader or announces a rival's recovery.
+    /// The doubt ends if this node has no leader for a while, because the sender may have moved.
+    pub(super) fn is_from_rival_leader(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
+        let (from, process) = (envelope.from, envelope.process.unwrap_or_default().id);
+        if self.identity.proven_rivals.contains(&process) {
+            return true;
+        }
+        let (leads, has_recovered) = (envelope.failover_ms != 0, envelope.era > self.state.era);
+        if !leads && !has_recovered {
+            return false;
+        }
+        let has_no_members = self.state.nodes.is_empty() || self.state.is_forming_fork();
+        let is_at_known_address = self
+            .member(from)
+            .is_some_and(|node| BusAddress::from(&node.endpoint) == at.into());
+        // Nodes with several addresses appear at different ones to different members.
+        let is_chosen = process == self.identity.leader_process
+            || (self.raft.raft.vote == from && self.raft.raft.term > self.contact.term);
+        let (now, led_at) = (
+            self.clock.patient,
+            self.contact.last_contact.max(self.identity.confirmed_at),
+        );
+        let has_lost_leader = now >= led_at + self.doubt_ms(false);
+        // The survivor of a recovery prevails over the voters that it has given up, wherever it runs now.
+        let is_survivor = has_recovered && self.is_considered_dead(from);
+        if has_no_members || is_at_known_address || is_chosen || has_lost_leader || is_survivor {
+            if leads {
+                self.identity.leader_process = process;
+            }
+            self.identity
+                .rival_leader
+                .take_if(|rival| rival.process == process);
+            return false;
+        }
+        let rival = self.identity.rival_leader.get_or_insert_with(|| RivalLeader {
+            member: from,
+            process,
+            at: at.into(),
+            term: self.raft.raft.term,
+            heard: (now, now),
+        });
+        if rival.process == process {
+            rival.heard.1 = now;
+        }
+        true
+    }
+
+    /// Records that the leader of `term` has answered with a valid lease. A rival is proven to be another process of its node
+    /// if that leader has kept hearing from the node for twice the time in which it notices a dead one.
+    pub(super) fn judge_rival_leader(&mut self, term: u64) {
+        let (now, proof_ms) = (self.clock.patient, 2 * self.timing.dead_ms);
+        self.identity.confirmed_at = now;
+        let Some(rival) = self.identity.rival_leader.take() else {
+            return;
+        };
+        let (first, last) = rival.heard;
+        if rival.term != term || self.is_considered_dead(rival.member) || now > last + proof_ms {
+            return;
+        }
+        if last < first + proof_ms {
+            self.identity.rival_leader = Some(rival);
+            return;
+        }
+        let proven = &mut self.identity.proven_rivals;
+        proven.push_back(rival.process);
+        if proven.len() > MAX_PROVEN_RIVALS {
+            proven.pop_front();
+        }
+        self.out.events.push(ConsensusEvent::RivalLeader(rival.at));
+    }
+
+    fn is_considered_dead(&self, member: RaftId) -> bool {
+        self.members.get(&member).is_some_and(|id| self.down.contains(id))
     }
 
     /// Returns how long a node must have been silent before another process may take its place, in ms. Within the shorter

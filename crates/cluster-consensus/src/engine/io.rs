@@ -241,6 +241,8 @@ pub enum ConsensusEvent {
     Restored,
     /// There is no leader, and this node does not vote because its log is a copy and some voters are missing.
     Abstaining,
+    /// The process at this address belongs to a copy of the cluster that has a leader of its own. It is ignored.
+    RivalLeader(BusAddress),
     /// This primary has had held slots for a while, because their previous owner is silent and may still serve them.
     AwaitingSlotLease,
     /// The failover time has adapted to this value, in milliseconds.

@@ -301,6 +301,7 @@ impl ConsensusEngine {
             return;
         }
         self.confirm(grant.applied);
+        self.judge_rival_leader(grant.term);
         self.recency
             .note_answer(grant.sent, grant.applied, self.state.index);
         self.note_leader_index(grant.applied);

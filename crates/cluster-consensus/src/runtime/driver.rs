@@ -308,6 +308,11 @@ impl Driver {
                     tracing::warn!("{why}, and was refused");
                 }
             }
+            ConsensusEvent::RivalLeader(BusAddress { host, port }) => tracing::error!(
+                "The node with the bus address {host}:{port} belongs to another running cluster with the same files, and is \
+                 ignored. Stop the cluster that is the copy, and run 'holdfast fork-cluster' on it: see \"A copy of a whole \
+                 cluster\" in docs/guide/cluster.md"
+            ),
             ConsensusEvent::Confirmed => self.publish_status(),
             ConsensusEvent::Restored => tracing::warn!(
                 "This node's cluster-config-file is older than what the cluster has seen of this node. Catching up"
