@@ -645,7 +645,7 @@ pub struct Profile {
 pub struct Entry {
     #[prost(
         oneof = "entry::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 27, 40, 41, 70, 71, 72, 73"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 28, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 27, 40, 41, 70, 71, 72, 73"
     )]
     pub kind: ::core::option::Option<entry::Kind>,
 }
@@ -769,6 +769,11 @@ pub mod entry {
         pub to: ::core::option::Option<super::Fence>,
         #[prost(uint32, repeated, tag = "4")]
         pub slots: ::prost::alloc::vec::Vec<u32>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct MigrationAccept {
+        #[prost(string, tag = "1")]
+        pub id: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct MigrationCommit {
@@ -910,6 +915,8 @@ pub mod entry {
         Failover(Failover),
         #[prost(message, tag = "15")]
         MigrationBegin(MigrationBegin),
+        #[prost(message, tag = "28")]
+        MigrationAccept(MigrationAccept),
         #[prost(message, tag = "16")]
         MigrationCommit(MigrationCommit),
         #[prost(message, tag = "17")]
@@ -1098,6 +1105,8 @@ pub mod state {
         pub reason: ::prost::alloc::string::String,
         #[prost(uint64, tag = "7")]
         pub begun: u64,
+        #[prost(uint32, repeated, tag = "8")]
+        pub unproven: ::prost::alloc::vec::Vec<u32>,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Window {

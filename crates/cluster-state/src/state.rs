@@ -69,6 +69,8 @@ pub const MAX_DEFINITIONS_BYTES: usize = 64 << 20;
 /// Maximum total size of all users, libraries, settings and search definitions, in bytes. A snapshot of the state must
 /// fit into one bus message.
 pub const MAX_STATE_BYTES: usize = 128 << 20;
+/// The name under which the bus's member key is stored among the cluster-wide settings. It is not a directive.
+pub const MEMBER_KEY: &str = "bus member key";
 
 /// A sliding window that records which of a node's proposals have been applied. It holds the highest proposal number
 /// and a bitmap of the last 64 numbers.

@@ -11,13 +11,12 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use holdfast_cluster_consensus::runtime::BusAccess;
 use holdfast_cluster_state::ClusterId;
-use holdfast_cluster_state::state::{ClusterEntry, View};
+use holdfast_cluster_state::state::{ClusterEntry, MEMBER_KEY, View};
 use holdfast_engine::Engine;
 use holdfast_engine::acl::PasswordHash;
 use tokio::task::JoinHandle;
 
 use crate::Cluster;
-use crate::cluster_wide::settings::MEMBER_KEY;
 
 /// The access rules of the bus. They follow the current configuration and users.
 pub(crate) struct BusRules(Weak<Cluster>);

@@ -89,6 +89,10 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
             // These keys belong to an incomplete import, or their slot has migrated to another node. This node does not
             // need them.
             Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &migrated_slots) => {}
+            // The slot cannot be marked while it migrates. The import is refused because of these keys.
+            Route::Elsewhere { importing: false, .. } if view.is_moving(slot) => {
+                cluster.doubtful.slots.lock().insert(slot)
+            }
             Route::Unassigned { .. } => free.insert(slot),
             Route::Elsewhere { importing: false, .. } => {
                 others += 1;
@@ -148,13 +152,8 @@ fn migrated_slots(view: &View) -> SlotSet {
     let Some(group) = view.my_node_group().map(|group| group.id) else {
         return SlotSet::new();
     };
-    let after = None;
     let may_drop = |slot: &u16| {
-        let dropped = Dropped::Strays {
-            group,
-            slot: *slot,
-            after,
-        };
+        let dropped = Dropped::Strays { group, slot: *slot };
         view.state.check_drop(dropped, Observed::NOTHING).is_ok()
     };
     (0..SLOTS)
@@ -166,5 +165,6 @@ fn migrated_slots(view: &View) -> SlotSet {
 fn is_in_transit(view: &View, slot: u16, migrated_slots: &SlotSet) -> bool {
     let mut running = view.state.migrations.values();
     migrated_slots.contains(slot)
-        || running.any(|m| m.slots.contains(slot) && migration::is_incoming(view, m))
+        || running
+            .any(|m| m.slots.contains(slot) && !m.unproven.contains(slot) && migration::is_incoming(view, m))
 }

@@ -115,15 +115,10 @@ fn note_strays(cluster: &Cluster, before: &View, view: &View, lost: &SlotSet) {
     if lost.is_empty() {
         return;
     }
-    let after = before
-        .state
-        .finished_migrations
-        .back()
-        .map(|migration| migration.id);
     let mut strays = SlotSet::new();
     let mut doubtful = cluster.doubtful.slots.lock();
     for slot in lost.iter().filter(|slot| !has(view, *slot)) {
-        let dropped = Dropped::Strays { group, slot, after };
+        let dropped = Dropped::Strays { group, slot };
         if view.state.check_drop(dropped, Observed::NOTHING).is_err() {
             doubtful.insert(slot);
             continue;

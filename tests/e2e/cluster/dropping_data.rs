@@ -119,6 +119,37 @@ fn the_keys_of_a_slot_that_is_reassigned_are_kept_for_a_repair() -> Result<()> {
 }
 
 #[test]
+fn an_import_that_never_began_deletes_no_keys() -> Result<()> {
+    let mut nodes = Cluster::one_owner(3, &[("appendonly", "yes"), ("cluster-node-timeout", "3000")])?;
+    wait_for_info(&nodes[TARGET], "cluster_raft_voters:3")?;
+    set(&nodes, "k", "v")?;
+    let slot = slot_of(b"k");
+    nodes.kill(SOURCE);
+    for change in ["DELSLOTS", "ADDSLOTS"] {
+        wait_until(change, || {
+            Ok(nodes[TARGET].ok(&format!("CLUSTER {change} {slot}")).is_ok())
+        })?;
+    }
+    let migrate = format!(
+        "CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}",
+        nodes.id(SOURCE)
+    );
+    wait_until("the migration begins", || Ok(nodes[TARGET].ok(&migrate).is_ok()))?;
+    nodes[TARGET].ok("CLUSTER CANCELSLOTMIGRATIONS")?;
+    nodes.restart_node(SOURCE)?;
+    wait_until("the former owner imports the slot", || {
+        let is_marked = nodes[SOURCE]
+            .text(&["CLUSTER", "NODES"])?
+            .contains(&format!("[{slot}-<-"));
+        ensure!(
+            nodes[SOURCE].call(&["DBSIZE"])? != Reply::Integer(0),
+            "the key was deleted"
+        );
+        Ok(is_marked)
+    })
+}
+
+#[test]
 fn a_replica_that_leaves_saves_its_data_only_if_its_primary_is_down() -> Result<()> {
     let mut nodes = Cluster::one_owner(3, &[("cluster-replica-no-failover", "yes")])?;
     set(&nodes, "k", "v")?;

@@ -124,6 +124,9 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
                 slots: encode_slots(slots),
             })
         }
+        ClusterEntry::MigrationAccept { id } => {
+            Kind::MigrationAccept(message::MigrationAccept { id: id.to_string() })
+        }
         ClusterEntry::MigrationCommit { id } => {
             Kind::MigrationCommit(message::MigrationCommit { id: id.to_string() })
         }
@@ -328,6 +331,9 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                 from: decode_fence(m.from.as_ref())?,
                 to: decode_fence(m.to.as_ref())?,
                 slots: decode_slots(&m.slots)?,
+            },
+            Kind::MigrationAccept(m) => ClusterEntry::MigrationAccept {
+                id: migration_id(&m.id)?,
             },
             Kind::MigrationCommit(m) => ClusterEntry::MigrationCommit {
                 id: migration_id(&m.id)?,

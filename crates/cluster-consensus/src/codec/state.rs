@@ -262,6 +262,7 @@ fn encode_migration(migration: &Migration) -> message::Migration {
         phase,
         reason,
         begun: migration.begun,
+        unproven: encode_slots(&migration.unproven),
     }
 }
 
@@ -278,6 +279,7 @@ fn decode_migration(m: &message::Migration) -> Result<Migration, Malformed> {
             3.. => return Err(Malformed("phase of a migration")),
         },
         begun: m.begun,
+        unproven: decode_slots(&m.unproven)?,
     })
 }
 

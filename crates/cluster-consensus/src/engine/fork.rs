@@ -9,7 +9,7 @@
 //!
 //! Must not know: files.
 
-use holdfast_cluster_state::state::{Endpoint, Fork, ForkName};
+use holdfast_cluster_state::state::{Endpoint, Fork, ForkName, MEMBER_KEY};
 use holdfast_cluster_state::{ClusterId, RaftId};
 use prost::Message as _;
 use sha2::{Digest, Sha256};
@@ -37,6 +37,14 @@ pub fn fork(restored: Restored, name: &ForkName) -> Result<Restored, Malformed> 
         name: name.clone(),
         is_forming: true,
     });
+    // The copy of a migration's target may be older than the migration.
+    for migration in &mut state.finished_migrations {
+        migration.unproven = migration.slots.clone();
+    }
+    // The fork's key must not open the original's bus.
+    if let Some(key) = state.settings.get_mut(MEMBER_KEY) {
+        *key = Sha256::digest([key, &digest[..]].concat()).to_vec().into();
+    }
     for node in state.nodes.values_mut() {
         node.endpoint = Endpoint {
             placement: std::mem::take(&mut node.endpoint.placement),

@@ -65,6 +65,7 @@ impl ClusterState {
             ClusterEntry::MigrationBegin { id, from, to, slots } => {
                 self.migration_begin(*id, *from, *to, slots)
             }
+            ClusterEntry::MigrationAccept { id } => self.migration_accept(*id),
             ClusterEntry::MigrationCommit { id } => self.migration_commit(*id),
             ClusterEntry::MigrationCancel { id, reason } => self.migration_cancel(*id, reason),
             ClusterEntry::Acl { user, rules } => self.set_acl(user, rules.as_ref()),

@@ -5,8 +5,8 @@
 //!
 //! Must not know: keys, node liveness, memory in use. The caller passes in what it has observed.
 
-use super::{ClusterState, MigrationPhase, NodeGroup};
-use crate::ids::{MigrationId, NodeGroupId, NodeId};
+use super::{ClusterState, NodeGroup};
+use crate::ids::{NodeGroupId, NodeId};
 
 /// The data that a step would drop.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +33,6 @@ pub enum Dropped {
         group: NodeGroupId,
         /// The slot.
         slot: u16,
-        /// The last migration that had finished while the group still used the slot, if that is known.
-        after: Option<MigrationId>,
     },
 }
 
@@ -115,7 +113,7 @@ impl ClusterState {
                 heirs.retain(|heir| *heir != node);
                 (heirs, present.min(self.intended_copies(own)), bytes)
             }
-            Dropped::Strays { group, slot, after } => return self.check_migrated(group, slot, after),
+            Dropped::Strays { group, slot } => return self.check_migrated(group, slot),
         };
         let needed = needed.max(1);
         if heirs.iter().filter(|node| fits(node, bytes)).count() >= needed {
@@ -147,21 +145,15 @@ impl ClusterState {
         group.members().filter(is_copy).collect()
     }
 
-    /// Checks that the group's latest migration of `slot` has left its keys with the other group. The copies were
-    /// counted when that migration ended.
-    fn check_migrated(
-        &self,
-        group: NodeGroupId,
-        slot: u16,
-        after: Option<MigrationId>,
-    ) -> Result<usize, DropRefusal> {
-        let newest_first = self.finished_migrations.iter().rev();
+    /// Checks that the group's latest migration of `slot` has left its keys with the other group, and that the group can have
+    /// no other keys in it. The copies were counted when that migration ended.
+    fn check_migrated(&self, group: NodeGroupId, slot: u16) -> Result<usize, DropRefusal> {
+        let mut newest_first = self.finished_migrations.iter().rev();
         newest_first
-            .take_while(|migration| Some(migration.id) != after)
             .find(|migration| {
                 migration.slots.contains(slot) && [migration.from, migration.to].contains(&group)
             })
-            .filter(|migration| (migration.phase == MigrationPhase::Committed) == (migration.from == group))
+            .filter(|migration| migration.group_with_strays() == group && !migration.unproven.contains(slot))
             .map(|_| 0)
             .ok_or(DropRefusal::NotCopied)
     }
@@ -170,9 +162,9 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SlotSet;
     use crate::state::testing::{lay_out, node, node_group, placed};
     use crate::state::{ClusterEntry, Rejected, Shape};
+    use crate::{MigrationId, SlotSet};
 
     /// Returns a cluster with a shape of one replica. Nodes 1 to 3 are in sync, and node 4 is a primary without replicas.
     fn cluster() -> ClusterState {
@@ -240,16 +232,42 @@ mod tests {
     }
 
     #[test]
+    fn a_cancelled_import_makes_keys_strays_only_if_its_target_had_none() {
+        for is_accepted in [false, true] {
+            let (mut state, id, slots) = (
+                cluster(),
+                MigrationId::from_bytes([1; 20]),
+                SlotSet::from_iter([7]),
+            );
+            let [from, to] = [1, 4].map(|n| state.node_groups[&node_group(n)].fence());
+            let reason = String::new();
+            let entries = [
+                Some(ClusterEntry::MigrationBegin { id, from, to, slots }),
+                is_accepted.then_some(ClusterEntry::MigrationAccept { id }),
+                Some(ClusterEntry::MigrationCancel { id, reason }),
+            ];
+            for entry in entries.iter().flatten() {
+                state.apply(5, entry).unwrap();
+            }
+            let strays = Dropped::Strays {
+                group: node_group(4),
+                slot: 7,
+            };
+            assert_eq!(state.check_drop(strays, Observed::NOTHING).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
     fn only_the_latest_migration_makes_keys_strays() {
         let mut state = cluster();
         state.intent.shape = None;
-        let is_stray = |state: &ClusterState, n, after| {
+        let is_stray = |state: &ClusterState, n| {
             let (group, slot) = (node_group(n), 7);
             state
-                .check_drop(Dropped::Strays { group, slot, after }, Observed::NOTHING)
+                .check_drop(Dropped::Strays { group, slot }, Observed::NOTHING)
                 .is_ok()
         };
-        assert!(!is_stray(&state, 1, None));
+        assert!(!is_stray(&state, 1));
         for (n, source, target) in [(1, 1, 4), (2, 4, 1)] {
             let (id, slots) = (MigrationId::from_bytes([n; 20]), SlotSet::from_iter([7]));
             let [from, to] = [source, target].map(|n| state.node_groups[&node_group(n)].fence());
@@ -257,8 +275,12 @@ mod tests {
                 .apply(5, &ClusterEntry::MigrationBegin { id, from, to, slots })
                 .unwrap();
             state.apply(5, &ClusterEntry::MigrationCommit { id }).unwrap();
-            assert!(is_stray(&state, source, None));
-            assert!(!is_stray(&state, source, Some(id)) && !is_stray(&state, target, None));
+            assert!(is_stray(&state, source) && !is_stray(&state, target));
         }
+        for n in [4, 1] {
+            let (node, slots) = (node(n), SlotSet::from_iter([7]));
+            state.apply(5, &ClusterEntry::TakeSlots { node, slots }).unwrap();
+        }
+        assert!(!is_stray(&state, 4), "the group may have new keys");
     }
 }

@@ -233,6 +233,11 @@ pub enum ClusterEntry {
         /// The slots.
         slots: SlotSet,
     },
+    /// Records that the target of a migration has no keys of its own in the slots. It imports nothing before this entry.
+    MigrationAccept {
+        /// The migration.
+        id: MigrationId,
+    },
     /// Completes a migration by transferring ownership of the slots.
     MigrationCommit {
         /// The migration.
@@ -385,6 +390,7 @@ impl ClusterEntry {
             | ClusterEntry::Profile { .. }
             | ClusterEntry::Failover { .. }
             | ClusterEntry::MigrationBegin { .. }
+            | ClusterEntry::MigrationAccept { .. }
             | ClusterEntry::MigrationCommit { .. }
             | ClusterEntry::MigrationCancel { .. }
             | ClusterEntry::Acl { .. }

@@ -37,9 +37,20 @@ pub struct Migration {
     pub phase: MigrationPhase,
     /// Log index of the entry that started the migration.
     pub begun: u64,
+    /// The slots in which the [group with the strays](Migration::group_with_strays) may have keys that no other group has.
+    /// These are all slots until the target has accepted the migration, and later those that the group has used again.
+    pub unproven: SlotSet,
 }
 
 impl Migration {
+    /// Returns the group whose keys in the slots are not needed after the migration has ended.
+    pub fn group_with_strays(&self) -> NodeGroupId {
+        match self.phase {
+            MigrationPhase::Committed => self.from,
+            MigrationPhase::Running | MigrationPhase::Cancelled(_) => self.to,
+        }
+    }
+
     /// Returns the data that the source drops after the commit.
     pub fn dropped(&self) -> super::Dropped {
         super::Dropped::Slots {

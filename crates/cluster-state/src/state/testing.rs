@@ -223,6 +223,7 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
             revision,
             entry: Box::new(ClusterEntry::SetIntent(intent)),
         }),
+        migration().prop_map(|id| ClusterEntry::MigrationAccept { id }),
         migration().prop_map(|id| ClusterEntry::MigrationCommit { id }),
         migration().prop_map(|id| ClusterEntry::MigrationCancel {
             id,

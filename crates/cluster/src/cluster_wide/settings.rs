@@ -5,11 +5,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_cluster_state::state::MEMBER_KEY;
 use holdfast_config::SetError;
 use holdfast_replication::{Replication, reconfigure};
-
-/// The name under which the bus's member key is stored among the cluster-wide settings. It is not a directive.
-pub(crate) const MEMBER_KEY: &str = "bus member key";
 
 type Table = BTreeMap<String, Bytes>;
 

@@ -125,12 +125,16 @@ pub fn lacking_replicas(cluster: &Cluster, id: MigrationId, offset: u64) -> Resu
     Ok(missing.max(in_sync::lacking(cluster, &view, offset)))
 }
 
-/// Catches up with the Raft log, and returns `true` if the migration has not finished.
+/// Commits that this node has no keys of its own in the slots. Returns `false` if that fails or the migration has finished.
 ///
 /// The target must call this before it deletes the keys of an earlier attempt. Just after a restart, the target's
 /// cluster state can be stale and show a completed migration as still running. Deleting the keys would then destroy
 /// their only copy.
-pub async fn is_still_running(cluster: &Cluster, id: MigrationId) -> bool {
-    let has_caught_up = cluster.plane().propose(ClusterEntry::Barrier).await.is_ok();
-    has_caught_up && cluster.view().state.migrations.contains_key(&id)
+pub async fn accept(cluster: &Cluster, id: MigrationId) -> bool {
+    let is_committed = cluster
+        .plane()
+        .propose(ClusterEntry::MigrationAccept { id })
+        .await
+        .is_ok();
+    is_committed && cluster.view().state.migrations.contains_key(&id)
 }

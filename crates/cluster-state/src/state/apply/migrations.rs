@@ -3,7 +3,7 @@
 //! deletes its keys after the commit, so the commit also needs enough replicas on the target.
 
 use super::{ClusterChange, ClusterState, Fence, Outcome, Rejected};
-use crate::ids::MigrationId;
+use crate::ids::{MigrationId, NodeGroupId};
 use crate::slots::SlotSet;
 use crate::state::{
     MAX_BLOB_BYTES, MAX_MIGRATIONS, Migration, MigrationPhase, Observed, REMEMBERED_MIGRATIONS,
@@ -54,8 +54,18 @@ impl ClusterState {
             slots: slots.clone(),
             phase: MigrationPhase::Running,
             begun: self.index,
+            unproven: slots.clone(),
         };
         self.migrations.insert(id, migration);
+        Ok(vec![ClusterChange::Migration(id)])
+    }
+
+    pub(super) fn migration_accept(&mut self, id: MigrationId) -> Outcome {
+        let migration = self
+            .migrations
+            .get_mut(&id)
+            .ok_or(Rejected::UnknownMigration(id))?;
+        migration.unproven = SlotSet::new();
         Ok(vec![ClusterChange::Migration(id)])
     }
 
@@ -80,8 +90,21 @@ impl ClusterState {
         Ok(vec![ClusterChange::Migration(id)])
     }
 
+    /// Records that `group` may get new keys in `slots`, so that earlier migrations no longer prove them to be strays.
+    pub(super) fn note_reuse(&mut self, group: NodeGroupId, slots: &SlotSet) {
+        let finished = self.finished_migrations.iter_mut();
+        for migration in finished.filter(|migration| migration.group_with_strays() == group) {
+            for slot in slots.iter().filter(|slot| migration.slots.contains(*slot)) {
+                migration.unproven.insert(slot);
+            }
+        }
+    }
+
     pub(super) fn end_migration(&mut self, id: MigrationId, phase: MigrationPhase) {
         if let Some(mut migration) = self.migrations.remove(&id) {
+            if phase == MigrationPhase::Committed {
+                migration.unproven = SlotSet::new();
+            }
             migration.phase = phase;
             self.finished_migrations.push_back(migration);
             if self.finished_migrations.len() > REMEMBERED_MIGRATIONS {

@@ -117,6 +117,9 @@ impl ClusterState {
             return Err(Rejected::SameNode);
         }
         self.ensure_not_migrating(&SlotSet::from_iter([slot]))?;
+        if let Some(group) = importing {
+            self.note_reuse(group, &SlotSet::from_iter([slot]));
+        }
         Ok(self.mark(slot, |mark| mark.importing = importing))
     }
 
@@ -146,9 +149,10 @@ impl ClusterState {
         let number = to
             .and_then(|id| self.node_groups.get(&id))
             .map_or(0, |node_group| node_group.number);
-        if to.is_some() {
+        if let Some(group) = to {
             // Slots are now assigned, so abandon any pending conversion from Redis Cluster.
             self.former = FormerCluster::default();
+            self.note_reuse(group, slots);
         }
         let mut lost: BTreeMap<Option<NodeGroupId>, SlotSet> = BTreeMap::new();
         for slot in slots.iter() {

@@ -135,7 +135,7 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
     server.engine.client_memory.forget(&call.session.client); // a key of any size must be able to move
     let cluster = Arc::clone(cluster);
     call.reply_later(async move {
-        if !import::is_still_running(&cluster, id).await {
+        if !import::accept(&cluster, id).await {
             over.store(true, Ordering::Release);
             return b"-TRYAGAIN the cluster has not confirmed that this migration is running\r\n".to_vec();
         }
