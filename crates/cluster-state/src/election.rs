@@ -15,6 +15,9 @@ use std::cmp::Reverse;
 use crate::NodeId;
 use crate::state::{ClusterState, DataPosition, FailoverKind, FailoverProfile, Handover, NodeGroup};
 
+/// The priority of a replica that has too little memory for its data. It is promoted only if no other is in sync.
+pub const LAST_RESORT_PRIORITY: u32 = u32::MAX;
+
 /// Where a node's data set came from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataSource {
@@ -41,7 +44,7 @@ pub struct DataPlaneReport {
     pub position: DataPosition,
     /// True if the data set is complete. A primary has loaded its files, and a replica has synced since it started.
     pub ready: bool,
-    /// The value of `replica-priority`, or 0 if the node must not be promoted automatically.
+    /// The value of `replica-priority`, [`LAST_RESORT_PRIORITY`], or 0 if the node must not be promoted automatically.
     pub priority: u32,
 }
 
@@ -108,16 +111,22 @@ impl Contender<'_> {
     }
 }
 
-/// Returns the in-sync replica that can take over without any loss. The highest offset wins, then the lowest priority
-/// number, then the lowest node ID.
+/// Returns the in-sync replica that can take over without any loss. Among those with enough memory, the highest offset
+/// wins, then the lowest priority number, then the lowest node ID.
 pub fn in_sync_successor(group: &NodeGroup, presence: impl Fn(NodeId) -> Presence) -> Option<NodeId> {
     let ranks = group.in_sync.iter().filter_map(|id| match presence(*id) {
         Presence::Present(report) if report.ready && report.priority > 0 => {
-            Some((Reverse(report.position.offset), report.priority, *id))
+            let is_too_small = report.priority == LAST_RESORT_PRIORITY;
+            Some((
+                is_too_small,
+                Reverse(report.position.offset),
+                report.priority,
+                *id,
+            ))
         }
         Presence::Present(_) | Presence::Unknown | Presence::Absent => None,
     });
-    ranks.min().map(|(_, _, id)| id)
+    ranks.min().map(|(.., id)| id)
 }
 
 /// Chooses the member that serves `group`, whose primary is dead or has restarted. `waited_ms` is the time since the

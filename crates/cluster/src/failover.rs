@@ -191,8 +191,11 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
         .filter(|node_group| view.state.has_slots(node_group.id));
     let hand_over = |until| {
         node_group.is_some_and(|node_group| {
-            let mut replicas = in_sync::nearest(cluster, &view).into_iter();
-            replicas.any(|replica| has_taken_over(cluster, replica, node_group.epoch, until))
+            let mut replicas = in_sync::nearest(cluster, &view);
+            replicas.sort_by_key(|replica| react::is_too_small(cluster, &view, *replica));
+            replicas
+                .into_iter()
+                .any(|replica| has_taken_over(cluster, replica, node_group.epoch, until))
         })
     };
     let manual_failover = &cluster.manual_failover;

@@ -9,9 +9,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use holdfast_cluster_state::election::DataPlaneReport;
+use holdfast_cluster_state::election::{DataPlaneReport, LAST_RESORT_PRIORITY};
 use holdfast_cluster_state::state::{Dropped, Observed, Route, View};
-use holdfast_cluster_state::{SLOTS, SlotSet};
+use holdfast_cluster_state::{NodeId, SLOTS, SlotSet};
 use holdfast_commands::args::Args;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
@@ -341,10 +341,18 @@ pub fn priority(cluster: &Cluster) -> u32 {
     // restart.
     let lacks_files = cluster.replication.acks_after_aof_write() && cluster.persistence.aof.is_outdated();
     let lacks_data = lacks_files || cluster.replication.lacks_valid_data();
-    match lacks_data || cluster.engine.config.cluster_replica_no_failover() {
-        true => 0,
-        false => cluster.engine.config.replica_priority(),
+    match cluster.engine.config.replica_priority() {
+        _ if lacks_data || cluster.engine.config.cluster_replica_no_failover() => 0,
+        1.. if is_too_small(cluster, &cluster.view(), cluster.view().me) => LAST_RESORT_PRIORITY,
+        priority => priority,
     }
+}
+
+/// Returns `true` if `replica`, a member of this node's group, would evict or refuse writes where its primary does not.
+pub(crate) fn is_too_small(cluster: &Cluster, view: &View, replica: NodeId) -> bool {
+    let limit = |node| Some(view.state.nodes.get(&node)?.profile.memory_limit_bytes);
+    let of_primary = view.my_node_group().and_then(|group| limit(group.primary));
+    limit(replica) < of_primary.min(Some(cluster.used_bytes()))
 }
 
 fn fail_waiters_if_down(cluster: &Cluster) {
