@@ -178,6 +178,47 @@ fn a_replica_that_leaves_saves_its_data_only_if_its_primary_is_down() -> Result<
 }
 
 #[test]
+fn data_that_was_set_aside_is_not_replaced_by_the_next_event() -> Result<()> {
+    let mut nodes = Cluster::one_owner(3, &[("cluster-replica-no-failover", "yes")])?;
+    set(&nodes, "k", "v")?;
+    wait_for_info(&nodes[1], "cluster_raft_voters:3")?;
+    nodes.replicate_and_wait(1, SOURCE)?;
+    let file = |suffix: &str| nodes.data_dir(1).join(format!("dump.rdb.lost-writes{suffix}"));
+    let (newest, earlier) = (file(""), file(".1"));
+    std::fs::write(&newest, "earlier")?;
+    nodes.kill(SOURCE);
+    wait_for_info(&nodes[1], "cluster_slots_fail:16384")?;
+    wait_until("the replica leaves", || {
+        Ok(nodes[1].call(&["CLUSTER", "REPLICATE", "NO", "ONE"])? == Reply::ok())
+    })?;
+    ensure!(std::fs::read(newest)?.starts_with(b"REDIS") && std::fs::read(earlier)? == b"earlier");
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_would_evict_is_promoted_last() -> Result<()> {
+    for is_planned in [false, true] {
+        let mut nodes = Cluster::one_owner(3, &[("maxmemory-policy", "allkeys-lru")])?;
+        let [small, large] = [1, 2];
+        let value = "v".repeat(100_000);
+        (0..200).try_for_each(|n| set(&nodes, &format!("fill:{n}"), &value))?;
+        nodes[small].ok("CONFIG SET maxmemory 16mb replica-priority 1")?;
+        for replica in [small, large] {
+            nodes.replicate_and_wait(replica, SOURCE)?;
+        }
+        wait_for_info(&nodes[SOURCE], "cluster_in_sync_replicas:2")?;
+        wait_for_info(&nodes[SOURCE], "cluster_raft_voters:3")?;
+        match is_planned {
+            true => nodes.terminate(SOURCE)?,
+            false => nodes.kill(SOURCE),
+        }
+        wait_until("a replica is promoted", || Ok(!nodes.primaries().is_empty()))?;
+        assert_eq!(nodes.primaries(), [large]);
+    }
+    Ok(())
+}
+
+#[test]
 fn a_shape_with_two_replicas_acknowledges_no_write_with_one_copy() -> Result<()> {
     let directives = [
         ("cluster-failover-time", "3000"),
