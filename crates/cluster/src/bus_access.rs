@@ -30,7 +30,7 @@ impl BusRules {
             tracing::warn!(
                 "The cluster bus accepts unauthenticated peers: set requirepass, cluster-bus-secret or tls-cluster"
             );
-        } else if !is_protected && passwords(engine).is_empty() {
+        } else if !is_protected && !has_password(engine) {
             tracing::warn!(
                 "No new node can join through the cluster bus, because no administrator has a password: set masterauth \
                  or cluster-bus-secret on all nodes"
@@ -50,7 +50,16 @@ impl BusAccess for BusRules {
             return vec![engine.config.cluster_bus_secret().to_vec()];
         }
         let member_key = member_key(&cluster.plane().view().get()).map(Vec::from);
-        let passwords = passwords(engine).into_iter().map(|hash| hash.hex().into_bytes());
+        // Without the rights lease, the cluster may have removed a password that only its state has given this node.
+        let is_current = engine.acl.lease.is_valid(engine.steady_ms());
+        let is_trusted = |hash: &PasswordHash| is_current || engine.acl.configured.has_password(hash);
+        let administrators = engine
+            .acl
+            .administrator_passwords()
+            .into_iter()
+            .filter(is_trusted);
+        let passwords = masterauth(engine).into_iter().chain(administrators);
+        let passwords = passwords.map(|hash| hash.hex().into_bytes());
         member_key.into_iter().chain(passwords).collect()
     }
 
@@ -91,18 +100,18 @@ fn requires_key(engine: &Engine) -> bool {
         return !engine.config.masterauth().is_empty();
     }
     // If certificates replace all passwords, the certificate of the peer is sufficient.
-    !engine.config.tls_cluster() || !passwords(engine).is_empty()
+    !engine.config.tls_cluster() || has_password(engine)
 }
 
-/// Returns the hashes of the passwords that admit a node. An application's password is not among them, because a member
-/// of the cluster can create users.
-fn passwords(engine: &Engine) -> Vec<PasswordHash> {
+/// Returns `true` if some password admits a node. An application's password does not, because a member of the cluster can
+/// create users.
+fn has_password(engine: &Engine) -> bool {
+    masterauth(engine).is_some() || !engine.acl.administrator_passwords().is_empty()
+}
+
+fn masterauth(engine: &Engine) -> Option<PasswordHash> {
     let masterauth = engine.config.masterauth();
-    let masterauth = (!masterauth.is_empty()).then(|| PasswordHash::of(&masterauth));
-    masterauth
-        .into_iter()
-        .chain(engine.acl.administrator_passwords())
-        .collect()
+    (!masterauth.is_empty()).then(|| PasswordHash::of(&masterauth))
 }
 
 fn member_key(view: &View) -> Option<Bytes> {

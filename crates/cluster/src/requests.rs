@@ -33,7 +33,8 @@ pub(crate) enum NodeRequest {
     /// Applies the cluster state, or else does not trust its users before it has.
     ApplyUsers,
     /// Fails if a client without a password must not change users, because the node's configuration protects `user`.
-    CheckOpenUser { user: Vec<u8> },
+    /// `password` is the hash of one that the client knows, in hex.
+    CheckOpenUser { user: Vec<u8>, password: Option<String> },
 }
 
 /// The revision of the cluster state after the request, or the error reply without its code.
@@ -102,7 +103,9 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
             job.await
                 .map_err(|error| PlaneError::Unknown(error.to_string()))?
         }
-        NodeRequest::CheckOpenUser { user } => rights::allow_open_user(&cluster, &user),
+        NodeRequest::CheckOpenUser { user, password } => {
+            rights::allow_open_user(&cluster, &user, password.as_deref())
+        }
         NodeRequest::ApplyState | NodeRequest::ApplyUsers => Ok(()),
     }
 }

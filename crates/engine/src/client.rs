@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize
 use std::sync::{Arc, Weak};
 
 use futures_util::task::AtomicWaker;
-use holdfast_acl::Account;
+use holdfast_acl::{Account, PasswordHash};
 use holdfast_base_notify::Notifier;
 use holdfast_storage::keyspace::WatchFlag;
 use parking_lot::{Mutex, RwLock};
@@ -171,6 +171,8 @@ pub struct Client {
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
     account: Mutex<Option<Arc<Account>>>,
+    /// The hash of the password with which the client has logged in to that account, if it has used AUTH or HELLO.
+    pub password: Mutex<Option<PasswordHash>>,
     /// Bits of [`flag`].
     pub flags: AtomicU32,
     /// Bits of [`capability`].
@@ -255,6 +257,7 @@ impl Client {
                 ..Names::default()
             }),
             account: Mutex::new(None),
+            password: Mutex::new(None),
             flags: AtomicU32::new(if unix { flag::UNIX } else { 0 }),
             capabilities: AtomicU32::new(0),
             db: AtomicU32::new(0),
@@ -297,6 +300,7 @@ impl Client {
     pub fn set_account(&self, account: Arc<Account>) {
         self.names.lock().user = String::from_utf8_lossy(account.name()).into_owned();
         *self.account.lock() = Some(account);
+        *self.password.lock() = None;
     }
 
     /// Sets or clears bits of [`flag`].
@@ -366,6 +370,12 @@ impl Client {
                         ip.is_loopback() || ip.to_ipv4_mapped().is_some_and(|v4| v4.is_loopback())
                     }
                 })
+    }
+
+    /// Returns `true` if the peer has the IP address to which it has connected, so that it runs on this machine.
+    pub fn has_own_address(&self) -> bool {
+        let ip = |address: &str| Some(address.parse::<std::net::SocketAddr>().ok()?.ip());
+        !self.has_flag(flag::GUEST) && ip(&self.addr).is_some_and(|peer| Some(peer) == ip(&self.laddr))
     }
 
     /// Returns the client's class for output limits.

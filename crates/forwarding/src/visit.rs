@@ -177,8 +177,8 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, lane: usize
         if engine.clients.count() >= engine.config.maxclients() {
             return stream.0.close(b"it has reached maxclients");
         }
-        // A loopback address is that of another node. The client must not count as local here.
-        if visitor.addr.ip().to_canonical().is_loopback() {
+        // A client on the machine of another node must not count as local here.
+        if visitor.addr.ip().to_canonical().is_loopback() || visitor.addr.ip() == visitor.laddr.ip() {
             visitor.addr.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         if stream.write_u8(0).await.is_ok() {

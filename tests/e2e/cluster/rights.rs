@@ -154,3 +154,70 @@ fn a_node_with_a_full_disk_does_not_serve_a_deleted_user() -> Result<()> {
     }
     nodes[0].ok("CONFIG SET loglevel notice")
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_cut_off_node_admits_a_deleted_administrator_only_from_its_own_machine() -> Result<()> {
+    let mut nodes = Cluster::start(Setup::nodes(3, Formation::Met, DIRECTIVES).on_hosts())?;
+    wait_for_voters(&nodes)?;
+    nodes.ask(0, "ACL SETUSER boss on >pw ~* &* +@all")?;
+    let connect = nodes.connect_from(nodes.clients(), 10 * NODE_TIMEOUT);
+    let mut remote = logged_in(connect(nodes.address(0))?, "boss")?;
+    // Node 0 cannot tell whether the other two have deleted the user.
+    nodes.kill(1);
+    nodes.kill(2);
+    wait_until("the node stops trusting its users", || {
+        Ok(text(&mut remote, "DBSIZE")?.contains("connect from its own machine"))
+    })?;
+    ensure!(text(&mut remote, "CLUSTER FAILOVER TAKEOVER")?.starts_with("-CLUSTERDOWN"));
+    ensure!(text(&mut logged_in(nodes.connect(0)?, "boss")?, "DBSIZE")? == ":0");
+    ensure!(
+        text(&mut connect(nodes.address(0))?, "DBSIZE")? == ":0",
+        "the default user is configured"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_cut_off_node_admits_no_peer_with_a_password_that_may_have_been_removed() -> Result<()> {
+    let mut nodes = Cluster::without_slots(3, &[DIRECTIVES[0], ("masterauth", "replication")])?;
+    wait_for_voters(&nodes)?;
+    nodes[0].ok("ACL SETUSER boss on >pw ~* &* +@all")?;
+    nodes[0].ok(CREATE_APP)?;
+    nodes.kill(1);
+    nodes.kill(2);
+    let mut app = logged_in(nodes[0].connect()?, "app")?;
+    wait_until("the node stops trusting its users", || {
+        Ok(text(&mut app, "DBSIZE")?.starts_with("-CLUSTERDOWN This node reaches no leader"))
+    })?;
+    let thief = Cluster::single(&[("masterauth", "pw")])?;
+    let reply = text(&mut thief[0].connect()?, &nodes[0].meet_command())?;
+    ensure!(reply.contains("rejected this node"), "{reply}");
+    Ok(())
+}
+
+#[test]
+fn an_anonymous_client_cannot_choose_a_password_beside_a_protected_node() -> Result<()> {
+    let nodes = Cluster::without_slots(2, DIRECTIVES)?;
+    nodes[1].ok("CONFIG SET requirepass secret")?;
+    let reply = text(&mut nodes[0].connect()?, "CONFIG SET requirepass mine")?;
+    ensure!(reply.contains("give this node the same password"), "{reply}");
+    nodes[0].ok("CONFIG SET requirepass secret")
+}
+
+#[test]
+fn a_user_is_deleted_through_a_node_that_does_not_know_it() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, DIRECTIVES)?;
+    let file = nodes.data_dir(1).join("users.acl");
+    std::fs::write(&file, "user app on >pw ~* +@all\n")?;
+    nodes.set_at_next_start(1, "aclfile", &file.to_string_lossy());
+    nodes.terminate(1)?;
+    nodes.restart_node(1)?;
+    logged_in(nodes[1].connect()?, "app")?;
+    wait_until("the user is deleted", || {
+        Ok(text(&mut nodes[0].connect()?, "ACL DELUSER app")? == ":0")
+    })?;
+    wait_until("the login fails", || {
+        Ok(logged_in(nodes[1].connect()?, "app").is_err())
+    })
+}

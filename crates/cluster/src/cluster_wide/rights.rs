@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use holdfast_base_threads::control;
 use holdfast_cluster_state::{NodeId, monotonic_ms};
 use holdfast_engine::Engine;
-use holdfast_engine::acl;
 use holdfast_engine::acl::lease::{self, Obstacle};
+use holdfast_engine::acl::{self, PasswordHash};
 use holdfast_engine::routing::failover_time;
 
 use crate::Cluster;
@@ -73,8 +73,9 @@ async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
         let left = longest.saturating_sub(began.elapsed().max(failed_for));
         if left.is_zero() {
             tracing::warn!(
-                "Node {node} has not confirmed a change of the users. It serves no data until it has caught up, but its \
-                 old administrators can still log in to it"
+                "Node {node} has not confirmed a change of the users. It serves no data until it has caught up, except \
+                 to administrators that connect from its own machine or that its own configuration admits. If that has no \
+                 password, it admits any client"
             );
             return;
         }
@@ -86,12 +87,16 @@ async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
     }
 }
 
-/// Checks that a client that needed no password to log in as `user` may change users. It could otherwise give itself
-/// access to the nodes that require one. Nodes that do not answer are skipped.
+/// Checks that a client that needed no password to log in as `user` may change users or set `password` for
+/// itself. It could otherwise give itself access to the nodes that require one. Nodes that do not answer are skipped.
 ///
 /// # Errors
-/// Fails if the configuration of another node protects `user`.
-pub async fn check_open_user(cluster: &Arc<Cluster>, user: &[u8]) -> Result<(), PlaneError> {
+/// Fails if the configuration of another node protects `user`, other than with `password`.
+pub async fn check_open_user(
+    cluster: &Arc<Cluster>,
+    user: &[u8],
+    password: Option<PasswordHash>,
+) -> Result<(), PlaneError> {
     let view = cluster.view();
     let ask = |node: &NodeId| {
         let (cluster, node, user) = (Arc::clone(cluster), *node, user.to_vec());
@@ -99,7 +104,10 @@ pub async fn check_open_user(cluster: &Arc<Cluster>, user: &[u8]) -> Result<(), 
             requests::send(
                 &cluster,
                 node,
-                NodeRequest::CheckOpenUser { user },
+                NodeRequest::CheckOpenUser {
+                    user,
+                    password: password.map(|hash| hash.hex()),
+                },
                 ANSWER_TIMEOUT,
             )
             .await
@@ -119,19 +127,25 @@ pub async fn check_open_user(cluster: &Arc<Cluster>, user: &[u8]) -> Result<(), 
 }
 
 /// Answers [`check_open_user`].
-pub(crate) fn allow_open_user(cluster: &Cluster, user: &[u8]) -> Result<(), PlaneError> {
+pub(crate) fn allow_open_user(
+    cluster: &Cluster,
+    user: &[u8],
+    password: Option<&str>,
+) -> Result<(), PlaneError> {
     let engine = &cluster.engine;
     // If the cluster state has closed the user since, the client's login is older than the password.
     let is_closed_everywhere = cluster.view().state.acl.get(user).is_some_and(|rules| {
         let rules = super::stored_user::current_rules(rules);
         acl::user_from_rules(user, rules, &acl::defaults(&engine.config)).is_ok_and(|user| !user.is_open())
     });
-    if is_closed_everywhere || engine.acl.configured.protected(user).is_none() {
+    let is_known = |hash: &PasswordHash| password == Some(hash.hex().as_str());
+    let configured = engine.acl.configured.protected(user);
+    if is_closed_everywhere || configured.is_none_or(|user| user.passwords().iter().any(is_known)) {
         return Ok(());
     }
     Err(PlaneError::Failed(format!(
         "my configuration requires a login for the user {}, but this client needed none. Log in to that node, and change \
-         the users there",
+         the users there, or give this node the same password",
         user.escape_ascii()
     )))
 }

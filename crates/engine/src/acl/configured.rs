@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_acl::{Defaults, User};
+use holdfast_acl::{Defaults, PasswordHash, User};
 use parking_lot::Mutex;
 
 /// The protected users of `requirepass`, the `user` lines and the ACL file.
@@ -23,6 +23,27 @@ impl ConfiguredUsers {
     /// Returns the user as it is configured, or `None` if it is open or not configured.
     pub fn protected(&self, name: &[u8]) -> Option<User> {
         self.0.lock().protected.get(name).cloned()
+    }
+
+    /// Returns the user as it is configured, if that admits a client's login. `current` is the user in effect. Unless the password
+    /// that the client has `used` is known, all of that user's passwords must be configured.
+    pub fn with_same_login(&self, name: &[u8], current: &User, used: Option<PasswordHash>) -> Option<User> {
+        let Some(configured) = self.protected(name) else {
+            return (name == b"default" && current.is_open()).then(|| current.clone());
+        };
+        let is_configured = |password| configured.passwords().contains(password);
+        let is_same = used.as_ref().is_some_and(is_configured)
+            || (!current.is_open() && current.passwords().iter().all(is_configured));
+        (is_same && configured.is_enabled()).then_some(configured)
+    }
+
+    /// Returns `true` if the configuration gives some user this password.
+    pub fn has_password(&self, password: &PasswordHash) -> bool {
+        let table = self.0.lock();
+        table
+            .protected
+            .values()
+            .any(|user| user.passwords().contains(password))
     }
 
     /// Returns the names whose protection has changed since the last call.

@@ -3,24 +3,27 @@
 //! may have removed any right meanwhile.
 //!
 //! ```text
-//! without the lease          any user      an operator (a user that may run CLUSTER FAILOVER)
+//! without the lease          any user      an operator
 //! AUTH, PING, INFO ...       runs          runs
 //! CONFIG, SHUTDOWN ...       waits, fails  runs
 //! CLUSTER FAILOVER ...       waits, fails  runs, unless the node's disk has failed
 //! keys, scripts, Pub/Sub     waits, fails  runs on this node if there is no leader, because TAKEOVER would allow it too
 //! ```
 //!
+//! An operator is a user that may run CLUSTER FAILOVER, and whose login does not rest on the outdated copy alone: the
+//! node's own configuration has it, or the client is on the node's machine.
+//!
 //! Must not know: how a node learns that its copy is complete.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use holdfast_acl::Account;
+use holdfast_acl::{Account, User};
 use holdfast_commands::spec::{CommandGroup, Flags};
 use parking_lot::Mutex;
 
 use crate::Engine;
 use crate::admission::Denial;
-use crate::client::flag;
+use crate::client::{Client, flag};
 use crate::registry::{CommandEntry, Registry};
 use crate::routing::failover_time;
 use crate::session::Session;
@@ -138,7 +141,8 @@ pub fn renew(engine: &Engine, as_of_ms: Option<i64>, obstacle: Obstacle) {
 fn disconnect_listeners(engine: &Engine, obstacle: Obstacle) {
     for client in engine.clients.open() {
         let is_exempt = || {
-            obstacle != Obstacle::FailedDisk && client.account().is_some_and(|account| is_operator(&account))
+            let account = client.account().filter(|_| obstacle != Obstacle::FailedDisk);
+            account.is_some_and(|account| is_operator(engine, &client, &account))
         };
         // A primary keeps its replicas, because its lease may be the only one that is late.
         let listens = [flag::PUBSUB, flag::MONITOR, flag::TRACKING]
@@ -188,7 +192,7 @@ pub(crate) fn check(
     }
     let engine = &session.engine;
     let (obstacle, missed_ms) = engine.acl.lease.lapse(w.steady_ms);
-    let is_operator = is_operator(session.login.account());
+    let is_operator = is_operator(engine, &session.client, session.login.account());
     let is_exempt = |entry: &CommandEntry| match obstacle {
         Obstacle::NoLeader => {
             is_operator
@@ -229,19 +233,27 @@ fn administers(entry: &CommandEntry) -> bool {
         || (entry.is(Flags::ADMIN) && entry.is(Flags::STALE) && !entry.is(Flags::SETS_CONNECTION))
 }
 
-fn is_operator(account: &Account) -> bool {
-    let may_take_over = || {
-        let command = Registry::get().find_full(b"cluster|failover");
-        command.is_some_and(|command| account.user().may_run(command.id))
+fn is_operator(engine: &Engine, client: &Client, account: &Account) -> bool {
+    let command = Registry::get().find_full(b"cluster|failover");
+    let may_take_over = |user: &User| command.is_some_and(|command| user.may_run(command.id));
+    let user = account.user();
+    let is_configured = || {
+        let configured =
+            engine
+                .acl
+                .configured
+                .with_same_login(account.name(), &user, *client.password.lock());
+        configured.is_some_and(|configured| may_take_over(&configured))
     };
-    account.is_unrestricted() || may_take_over()
+    may_take_over(&user) && (client.is_local() || client.has_own_address() || is_configured())
 }
 
 fn refusal(obstacle: Obstacle) -> &'static str {
     match obstacle {
         Obstacle::NoLeader => {
             "CLUSTERDOWN This node reaches no leader, so it cannot tell whether the user still has its rights. Use \
-             another node, and see CLUSTER INFO"
+             another node, and see CLUSTER INFO. To repair this node, connect from its own machine, or log in as an \
+             administrator that its configuration defines"
         }
         Obstacle::CatchingUp => {
             "CLUSTERDOWN This node is behind the cluster, so it cannot tell whether the user still has its rights. Use \

@@ -122,6 +122,7 @@ fn authenticate(
         false => account.is_some_and(|account| call.session.log_in(account)),
     };
     if is_accepted {
+        *call.session.client.password.lock() = Some(PasswordHash::of(password));
         return Ok(());
     }
     acl::note_wrong_password(call.session, call.w, command, user);

@@ -105,7 +105,7 @@ where
     let check = server.cluster.get().cloned().zip(open_user);
     let work: Work = Box::pin(async move {
         if let Some((cluster, account)) = check {
-            rights::check_open_user(&cluster, account.name())
+            rights::check_open_user(&cluster, account.name(), None)
                 .await
                 .map_err(|error| error.to_string())?;
         }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use holdfast_acl::PasswordHash;
+use holdfast_cluster::cluster_wide::rights;
 use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_config::{Param, Scope, SetError};
@@ -38,10 +40,20 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, pairs: &[(&[u8], &[u8])]) -
             None => local.push((name.to_vec(), value)),
         }
     }
-    let sets_password = local
+    let password = local
         .iter()
-        .any(|(name, _)| Param::find(name) == Some(Param::Requirepass));
-    let effect = if sets_password && users::is_default_cluster_wide(&server) {
+        .find(|(name, _)| Param::find(name) == Some(Param::Requirepass))
+        .map(|(_, password)| password);
+    // With a password of its own choice, a client that needed none could log in here, and then change the users everywhere.
+    let chosen = password
+        .filter(|password| !password.is_empty() && call.session.has_open_user())
+        .map(|password| {
+            (
+                Arc::clone(call.session.login.account()),
+                PasswordHash::of(password),
+            )
+        });
+    let effect = if password.is_some() && users::is_default_cluster_wide(&server) {
         Effect::RemovesRights
     } else if values.is_empty() {
         Effect::Local
@@ -49,6 +61,10 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, pairs: &[(&[u8], &[u8])]) -
         Effect::Shared
     };
     later(call, effect, async move {
+        if let Some(((account, password), cluster)) = chosen.zip(server.cluster.get()) {
+            let checked = rights::check_open_user(cluster, account.name(), Some(password)).await;
+            checked.map_err(|error| error.to_string())?;
+        }
         let local: Vec<_> = local
             .iter()
             .map(|(name, value)| (&name[..], &value[..]))

@@ -40,10 +40,9 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> 
     later(call, Effect::RemovesRights, async move {
         let mut count = 0;
         for name in names {
-            if server.engine.acl.users.get(&name).is_some() {
-                count += 1;
-                propose(&server, put(&server, &name, None)).await?;
-            }
+            count += i64::from(server.engine.acl.users.get(&name).is_some());
+            // A user that this node lacks may be in the files of another.
+            propose(&server, put(&server, &name, None)).await?;
         }
         Ok(Answer::Int(count))
     })
