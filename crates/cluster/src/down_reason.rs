@@ -49,7 +49,8 @@ impl Cluster {
             return Some("a primary was dead until just now".to_owned());
         }
         Some(format!(
-            "primaries are dead, and no replica can be promoted automatically: {}",
+            "primaries are dead, and no replica can be promoted automatically: {}. The cluster may be waiting for a \
+             node with newer data. The leader's log says for which",
             names(&dead)
         ))
     }

@@ -414,7 +414,8 @@ fn log_verdict(primary: NodeId, verdict: Verdict) {
         Verdict::Promote(node, _) => format!("node {node} takes over"),
         Verdict::WaitFor(node) => format!(
             "waiting for node {node}, which may have newer data (cluster-primary-wait-time, min-in-sync-replicas). \
-             To stop waiting, send CLUSTER FAILOVER FORCE to a replica, or CLUSTER FORGET a lost replica"
+             To stop waiting, send CLUSTER FAILOVER FORCE to a replica, or CLUSTER FORGET a lost replica. That gives up \
+             the writes that only this node has"
         ),
         Verdict::Blocked(node) => format!(
             "node {node} has the longest history, but it cannot be promoted automatically \

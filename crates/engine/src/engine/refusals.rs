@@ -75,7 +75,8 @@ pub const DATA_LOST: &str = "NODATA This primary restarted without its data and 
 /// The error reply for write commands while there are fewer good replicas than `min-replicas-to-write`.
 const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 /// The error reply for write commands while there are fewer in-sync replicas than `min-in-sync-replicas`.
-const TOO_FEW_IN_SYNC: &str = "NOREPLICAS Not enough replicas in sync to write (min-in-sync-replicas).";
+const TOO_FEW_IN_SYNC: &str = "NOREPLICAS Not enough replicas in sync to write (min-in-sync-replicas). Start or add a \
+    replica, or accept writes with one copy: CONFIG SET min-in-sync-replicas 0";
 /// The error reply for write commands on a replica, or on a primary that Sentinel has replaced. Clients react to this
 /// error by looking for the new primary.
 pub const READONLY: &str = "READONLY You can't write against a read only replica.";
