@@ -231,7 +231,7 @@ fn move_keys(run: &Run<'_>, source: usize, target: usize, slot: u16, database: u
     Ok(true)
 }
 
-/// Runs `redis-cli --cluster`. The error is the last line of its output.
+/// Runs `redis-cli --cluster`. The error is the last line of its output that is no report of progress.
 fn redis_cli(run: &Run<'_>, subcommand: &str, options: &str) -> Result<()> {
     let address = run
         .machines
@@ -250,7 +250,9 @@ fn redis_cli(run: &Run<'_>, subcommand: &str, options: &str) -> Result<()> {
     output.map(drop).map_err(|error| {
         // The output has colors, so a line may hold only an escape sequence.
         let text = error.to_string();
-        let last = text.lines().rfind(|line| line.contains(' '));
+        let last = text
+            .lines()
+            .rfind(|line| line.contains(' ') && !line.contains("[OK]") && !line.contains(">>>"));
         anyhow::anyhow!("{}", last.unwrap_or_default())
     })
 }

@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::{CopyKind, DATA_SLOTS, Workload, episode, filler, key};
 use crate::cluster::slot_of;
 use crate::reply::Reply;
-use crate::swarm::findings::Cause::{EvictionOfAnyKey, LostDataIn};
+use crate::swarm::findings::Cause::{Eviction, EvictionOfAnyKey, LostDataIn};
 use crate::swarm::findings::Check;
 use crate::swarm::session::{OTHER_DATABASE, Session, Words, command, first_error};
 
@@ -93,7 +93,7 @@ fn are_intact(session: &mut Session<'_>) -> Result<bool> {
             .iter()
             .flat_map(|key| [key.command(key.commands.1), key.command("EXPIRETIME $K")]);
         let replies = session.insist(&keys[0].name, &Vec::from_iter(reads))?;
-        let mut wrong = Vec::new();
+        let (mut wrong, mut are_all_volatile) = (Vec::new(), true);
         for (key, replies) in keys.iter().zip(replies.chunks(2)) {
             let expiry = Reply::Integer(if key.expires { FAR_FUTURE_S } else { -1 });
             if replies[1] != expiry
@@ -101,6 +101,7 @@ fn are_intact(session: &mut Session<'_>) -> Result<bool> {
                 || !contains(&replies[0], &key.value)
             {
                 wrong.push((key.name.clone(), replies[1] == Reply::Integer(-2)));
+                are_all_volatile &= key.expires && replies[1] == Reply::Integer(-2);
             }
         }
         if let Some((name, is_missing)) = wrong.first() {
@@ -111,11 +112,16 @@ fn are_intact(session: &mut Session<'_>) -> Result<bool> {
                 "old keys have changed"
             };
             let detail = format!("{} keys in the slot of {name}", wrong.len());
+            let eviction = if are_all_volatile {
+                Eviction
+            } else {
+                EvictionOfAnyKey
+            };
             session.shared.suspect(
                 Check::Loss,
                 symptom,
                 detail,
-                &[LostDataIn(slot_of(name.as_bytes())), EvictionOfAnyKey],
+                &[LostDataIn(slot_of(name.as_bytes())), eviction],
             );
         }
         Ok(())

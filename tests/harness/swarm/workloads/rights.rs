@@ -54,7 +54,7 @@ fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<String> {
         .call(
             "",
             &[command(&format!(
-                "ACL SETUSER {user} on >{user} &{user} +publish"
+                "ACL SETUSER {user} on >{user} resetchannels &{user} +publish"
             ))],
         )
         .reply()
