@@ -4,6 +4,7 @@ mod cache;
 mod cold_values;
 mod compare;
 mod forwarding;
+mod idle_cluster;
 mod instructions;
 mod large_commands;
 mod replication_acks;
@@ -29,6 +30,7 @@ enum Benchmark {
     ColdValues(cold_values::Arguments),
     Compare(compare::Arguments),
     Forwarding(forwarding::Arguments),
+    IdleCluster(idle_cluster::Arguments),
     Instructions(instructions::Arguments),
     LargeCommands(large_commands::Arguments),
     ReplicationAcks(replication_acks::Arguments),
@@ -78,6 +80,7 @@ fn main() -> Result<()> {
         Benchmark::ColdValues(arguments) => cold_values::main(&arguments),
         Benchmark::Compare(arguments) => compare::main(&arguments),
         Benchmark::Forwarding(arguments) => forwarding::main(&arguments),
+        Benchmark::IdleCluster(arguments) => idle_cluster::main(&arguments),
         Benchmark::Instructions(arguments) => instructions::main(&arguments),
         Benchmark::LargeCommands(arguments) => large_commands::main(arguments),
         Benchmark::ReplicationAcks(arguments) => replication_acks::main(arguments),

@@ -92,6 +92,17 @@ impl Cgroup {
         }
     }
 
+    /// Sets the CPU weight, in percent of the usual weight. It matters only while the cores are busy.
+    ///
+    /// # Errors
+    /// Fails if the kernel refuses the weight.
+    pub fn weigh_cpu(&self, percent: u32) -> Result<()> {
+        match self.is_version_2() {
+            true => write(&self.cpu, "cpu.weight", &percent.to_string()),
+            false => write(&self.cpu, "cpu.shares", &(1024 * percent / 100).to_string()),
+        }
+    }
+
     /// Returns the number of processes that the kernel has killed for lack of memory.
     ///
     /// # Errors

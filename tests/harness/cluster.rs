@@ -59,8 +59,10 @@ pub use traffic::FAULT_TIMEOUT;
 /// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
 
-/// Maximum number of Raft voters.
-const MAX_VOTERS: usize = 5;
+/// Number of Raft voters in a cluster that has enough nodes.
+const USUAL_VOTERS: usize = 5;
+/// Number of Raft voters in the largest clusters.
+const MAX_VOTERS: usize = 9;
 
 /// Timeout for querying a node, which may be frozen or partitioned.
 const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -660,7 +662,11 @@ impl Cluster {
                 let voters = self.cluster_info(node, "cluster_raft_voters")?;
                 let seats = |candidates: usize| (candidates.min(MAX_VOTERS) - 1) / 2 * 2 + 1;
                 // A spare votes only to make three voters, unless it is a witness or has got data.
-                let fewest = seats((self.count() - self.setup.spares).max(self.count().min(3)));
+                let fewest = seats(
+                    (self.count() - self.setup.spares)
+                        .max(self.count().min(3))
+                        .min(USUAL_VOTERS),
+                );
                 if !(fewest..=seats(self.count())).contains(&voters.parse()?) {
                     return Ok(Some(format!("node {node} knows {voters} voters")));
                 }

@@ -7,6 +7,7 @@ mod differential;
 mod failover;
 mod resync;
 mod sentinel;
+mod slow;
 mod swarm;
 
 use clap::Parser;
@@ -21,6 +22,7 @@ enum Torture {
     Failover(failover::Arguments),
     Resync(resync::Arguments),
     Sentinel(sentinel::Arguments),
+    Slow(slow::Arguments),
     Swarm(swarm::Arguments),
 }
 
@@ -32,6 +34,7 @@ fn main() -> anyhow::Result<()> {
         Torture::Failover(arguments) => failover::main(arguments),
         Torture::Resync(arguments) => resync::main(arguments),
         Torture::Sentinel(arguments) => sentinel::main(arguments),
+        Torture::Slow(arguments) => slow::main(&arguments),
         Torture::Swarm(arguments) => swarm::main(arguments),
     }
 }
