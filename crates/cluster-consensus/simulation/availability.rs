@@ -247,3 +247,33 @@ pub fn report_from_an_outdated_view(seed: u64) -> Result<(), String> {
         Err(_) => world.checks.violation.clone().map_or(Ok(()), Err),
     }
 }
+
+/// Makes all disks slow, and pauses the leader again and again. Once the nodes have noticed their disks, a pause must cause
+/// no election. After the disks have recovered, a dead leader must be replaced as fast as before.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn pause_the_leader_on_slow_disks(seed: u64) -> Result<(), String> {
+    let mut world = cluster(seed)?;
+    let write_us = [300_000, SECOND, 3 * SECOND][seed as usize % 3];
+    let fast = std::mem::replace(&mut world.disk_us, (write_us, write_us * 11 / 10));
+    for name in ["first", "second"] {
+        world.propose(0, ClusterEntry::setting(name, "1"));
+        world.run(4 * write_us);
+    }
+    let leader = world.leader().ok_or("no leader")?;
+    let term = |world: &World| world.engine(leader).map(|engine| engine.status().term);
+    let before = term(&world);
+    for _ in 0..8 {
+        world.pause(leader, 7 * SECOND / 10);
+        world.run(6 * SECOND);
+    }
+    if term(&world) != before {
+        return Err("a short pause has caused an election".into());
+    }
+    world.disk_us = fast;
+    world.run(40 * SECOND);
+    world.kill(leader);
+    world.until(SECOND, "a new leader", |world| world.leader().is_some())?;
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}

@@ -293,6 +293,17 @@ fn failovers_between_slow_nodes_back_off() {
 }
 
 #[test]
+fn a_leader_keeps_its_role_through_pauses_that_are_shorter_than_an_election() {
+    for seed in 1..=6 {
+        assert_eq!(
+            simulation::availability::pause_the_leader_on_slow_disks(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn node_groups_serve_through_an_election_on_slow_disks() {
     check_with_seeded_bug(
         6,

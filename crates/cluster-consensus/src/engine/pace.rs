@@ -2,8 +2,8 @@
 //! 0051).
 //!
 //! The leader measures how long its own lease had to last until a majority renewed it. It chooses the cluster's failover
-//! time from that, and announces it in every message. Each primary does the same for its node group alone. Without a
-//! leader, a node lengthens its timeouts while its disk is slow, and when elections keep failing.
+//! time from that, and announces it in every message. Each primary does the same for its node group alone. A node
+//! waits longer for a leader while its disk is slow, and when elections keep failing.
 //!
 //! Must not know: why a longer lease is safe (see `fence`).
 
@@ -27,6 +27,10 @@ const WINDOW_PERIODS: usize = 16;
 const SHRINK_TICKS: u64 = 200;
 /// Number of terms that may pass without a working leader before each further term doubles the failover time.
 const FREE_TERMS: u64 = 2;
+/// An election takes about this many writes, one after the other: two votes, and the leader's first entry.
+const WRITES_PER_ELECTION: u64 = 3;
+/// Interval at which a node with a slow disk writes to it in order to notice that it has recovered, in ticks.
+const DISK_PROBE_TICKS: u64 = 1200;
 
 /// The delays with which a lease was renewed.
 #[derive(Debug, Default)]
@@ -58,6 +62,8 @@ pub(super) struct Pace {
     raft_elapsed_ms: u64,
     /// The time until which this node waits for other voters to store their votes, on the `patient` clock.
     votes_due: u64,
+    /// The durations of this node's last two writes, in ms.
+    writes_ms: [u64; 2],
 }
 
 /// Records a lease that began at `start`. Returns the time from the start of the previous lease until `now`, or 0 if the
@@ -79,9 +85,17 @@ impl ConsensusEngine {
         {
             return;
         }
+        // A stalled leader is replaced only after about the time that its replacement takes.
+        let raft_tick_ms = match self.leadership {
+            Some(_) => self.timing.raft_tick_ms,
+            None => self
+                .timing
+                .raft_tick_ms
+                .max(self.election_ms() / timing::ELECTION_TICKS as u64),
+        };
         self.pace.raft_elapsed_ms += self.timing.tick_ms;
-        if self.pace.raft_elapsed_ms >= self.timing.raft_tick_ms {
-            self.pace.raft_elapsed_ms %= self.timing.raft_tick_ms;
+        if self.pace.raft_elapsed_ms >= raft_tick_ms {
+            self.pace.raft_elapsed_ms %= raft_tick_ms;
             self.raft.tick();
         }
         let is_stretched = self.timing.raft_tick_ms > self.timing.tick_ms;
@@ -90,19 +104,27 @@ impl ConsensusEngine {
         }
     }
 
+    /// Returns how long an election would wait for disks like this node's, in ms. A single slow write does not count. The
+    /// result is at most a quarter of `cluster-node-timeout`, which leaves the slot leases time for the election itself.
+    fn election_ms(&self) -> u64 {
+        let [last, previous] = self.pace.writes_ms;
+        (WRITES_PER_ELECTION * last.min(previous)).min(self.limits.max_failover_ms / 4)
+    }
+
     /// Returns `true` if this node has begun a term, or has learned of one, that has no leader yet.
     fn is_in_election(&self) -> bool {
         self.raft.raft.leader_id == INVALID_ID && self.raft.raft.term > self.contact.term
     }
 
-    /// Extends an election by a multiple of the time that this node's last write took, because the other voters' disks
-    /// are probably as slow. The multiple is random, so that the next attempts are far enough apart.
+    /// Records the time of the write that has just completed. Extends an election by a multiple of it, because the other
+    /// voters' disks are probably as slow. The multiple is random, so that the next attempts are far enough apart.
     pub(super) fn measure_write(&mut self) {
-        let now = self.clock.patient;
-        if let Some(since) = self.unwritten_since
-            && self.is_in_election()
-        {
-            let write_ms = now.saturating_sub(since).min(self.limits.max_failover_ms);
+        let (now, Some(since)) = (self.clock.patient, self.unwritten_since) else {
+            return;
+        };
+        let write_ms = now.saturating_sub(since).min(self.limits.max_failover_ms);
+        self.pace.writes_ms = [write_ms, self.pace.writes_ms[0]];
+        if self.is_in_election() {
             let jitter_ms = mix(self.identity.process, now) % (3 * write_ms + 1);
             self.pace.votes_due = now + 2 * write_ms + jitter_ms;
         }
@@ -113,6 +135,10 @@ impl ConsensusEngine {
         if self.ticks.is_multiple_of(PERIOD_TICKS) {
             self.pace.delays.end_period();
             self.role.delays.end_period();
+        }
+        let is_disk_slow = self.election_ms() > self.timing.raft_tick_ms * timing::ELECTION_TICKS as u64;
+        if is_disk_slow && self.ticks.is_multiple_of(DISK_PROBE_TICKS) && self.unwritten_since.is_none() {
+            self.persist_meta(false);
         }
         let term = self.raft.raft.term;
         let counted_term = self.pace.counted_term.get_or_insert(term);
