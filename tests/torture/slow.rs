@@ -1,6 +1,7 @@
 //! Slows down a cluster of Holdfast and one of Valkey in the same way, at the same time. See `docs/internals/torture.md`.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -46,6 +47,9 @@ pub struct Arguments {
     /// Applies only these treatments.
     #[arg(long, value_delimiter = ',')]
     treatments: Vec<Treatment>,
+    /// Output directory for the nodes' logs.
+    #[arg(long, default_value = "target/torture/slow")]
+    output: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
@@ -82,8 +86,8 @@ pub fn main(arguments: &Arguments) -> Result<()> {
     let mut anomalies = Vec::new();
     for treatment in Treatment::value_variants().iter().filter(is_chosen) {
         let mut both = [
-            TestedCluster::start(Role::Subject, arguments)?,
-            TestedCluster::start(Role::Valkey9, arguments)?,
+            TestedCluster::start(Role::Subject, *treatment, arguments)?,
+            TestedCluster::start(Role::Valkey9, *treatment, arguments)?,
         ];
         let began = Instant::now();
         treat(*treatment, &mut both, arguments)?;
@@ -156,9 +160,12 @@ fn pause(both: &mut [TestedCluster; 2], nodes: [usize; 2], time: Duration) -> Re
 }
 
 impl TestedCluster {
-    fn start(role: Role, arguments: &Arguments) -> Result<Self> {
+    fn start(role: Role, treatment: Treatment, arguments: &Arguments) -> Result<Self> {
         let mut setup = Setup::new(role);
         setup.replicas = arguments.replicas;
+        let logs = arguments.output.join(format!("{treatment:?}-{role:?}"));
+        std::fs::create_dir_all(&logs)?;
+        setup.logs = Some(logs);
         let cgroups = (0..setup.node_count())
             .map(|_| Cgroup::new())
             .collect::<Result<Vec<_>>>()?;
