@@ -170,8 +170,7 @@ def failed_shrink():
 STEPS = [grow, shrink, rolling_upgrade, lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up,
          shrink_one_by_one, failed_shrink]
 
-# The times suit a busy machine with two cores.
-os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old", FAILOVER_TIME_MS="5000", PRIMARY_WAIT_TIME_MS="60000")
+os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
 writer = threading.Thread(target=write, daemon=True)
 try:
