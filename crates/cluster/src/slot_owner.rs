@@ -30,6 +30,21 @@ pub fn assign(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()> {
     }
 }
 
+/// Clears this node's IMPORTING state of a slot in which it has keys. The state is set again if the slot's migration ends
+/// and another node owns it.
+pub fn suspend_import(cluster: &Arc<Cluster>, slot: u16) -> Pending<()> {
+    let cluster = Arc::clone(cluster);
+    Box::pin(async move {
+        let importer = None;
+        let result = cluster
+            .plane()
+            .propose(ClusterEntry::MarkImporting { slot, importer })
+            .await;
+        cluster.doubtful.slots.lock().insert(slot);
+        result.map(drop)
+    })
+}
+
 /// Returns the first database from `first_db` on that has keys in `slot`. The caller must hold no locks.
 pub fn database_with_keys(cluster: &Cluster, slot: u16, first_db: u32) -> Option<u32> {
     let keyspace = &cluster.engine.keyspace;

@@ -192,6 +192,17 @@ fn no_node_takes_a_slot_from_an_owner_that_has_keys_in_it() -> Result<()> {
 #[test]
 #[ignore = "needs redis-cli"]
 fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
+    reshard_with_another_database(true)
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn redis_cli_fixes_a_slot_whose_other_databases_have_been_moved_by_hand() -> Result<()> {
+    reshard_with_another_database(false)
+}
+
+/// With `is_fixed_early`, the operator runs `fix` also before the keys of the other database have moved.
+fn reshard_with_another_database(is_fixed_early: bool) -> Result<()> {
     let nodes = Cluster::one_owner(
         2,
         &[("cluster-databases", "4"), ("cluster-failover-time", "3000")],
@@ -210,7 +221,7 @@ fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
         to.id()
     );
     let fix = format!("--cluster fix {}", from.address());
-    for line in [&reshard, &fix] {
+    for line in std::iter::once(&reshard).chain(is_fixed_early.then_some(&fix)) {
         let (output, has_succeeded) = run(line)?;
         ensure!(!has_succeeded && output.contains("database 3"), "{output}");
     }

@@ -123,6 +123,10 @@ fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> Outcome {
     if marks.importing.is_some() && marks.importing == mine {
         // `redis-cli --cluster fix` sees only database 0. No client could reach the other keys after it closes the slot.
         if let Some(db) = slot_owner::database_with_keys(ask.cluster, slot, 1) {
+            // That tool also sends this command before it gives a migrating slot to its target.
+            if marks.migrating_to == mine {
+                return Ok(ok_after(slot_owner::suspend_import(ask.cluster, slot)));
+            }
             return Err(error(format_args!(
                 "Can't stop importing hashslot {slot} while I still hold keys for it in database {db}: SELECT it, and \
                  MIGRATE them to the slot's owner."
