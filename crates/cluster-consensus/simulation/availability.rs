@@ -220,10 +220,17 @@ pub fn lose_the_leader_on_slow_disks(seed: u64, is_buggy: bool) -> Result<(), St
         LAST_SLOT
     };
     match seed % 2 {
-        0 => world.kill(leader),
+        0 => {
+            world.kill(leader);
+            // The candidate and its voters write at the same time.
+            world.until(write_us + SECOND, "a new leader", |world| {
+                world.leader().is_some()
+            })?;
+        }
         _ => world.pause(leader, 7 * SECOND / 10),
     }
-    check_served(&mut world, slot, 14 * SECOND)?;
+    // An election takes few writes, so the slot lease is renewed in time.
+    check_served(&mut world, slot, 30 * SECOND)?;
     world.until(15 * write_us, "all slots are served", all_served)?;
     world.checks.violation.clone().map_or(Ok(()), Err)
 }

@@ -99,6 +99,8 @@ struct Awaiting {
     number: u64,
     ready: u64,
     messages: Vec<Message>,
+    /// The votes for this node that have arrived meanwhile, by voter.
+    votes: BTreeMap<RaftId, Message>,
 }
 
 /// One node's control plane.

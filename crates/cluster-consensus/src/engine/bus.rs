@@ -286,6 +286,8 @@ impl ConsensusEngine {
                 let left = envelope.fence_ms.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
                 self.fences.insert(envelope.from, (term, left));
+                self.count_vote(message);
+                return Ok(());
             }
             _ => {}
         }

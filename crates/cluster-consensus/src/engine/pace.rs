@@ -27,7 +27,7 @@ const WINDOW_PERIODS: usize = 16;
 const SHRINK_TICKS: u64 = 200;
 /// Number of terms that may pass without a working leader before each further term doubles the failover time.
 const FREE_TERMS: u64 = 2;
-/// An election takes about this many writes, one after the other: two votes, and the leader's first entry.
+/// An election takes about this many writes, one after the other: the votes, and the leader's first two.
 const WRITES_PER_ELECTION: u64 = 3;
 /// Interval at which a node with a slow disk writes to it in order to notice that it has recovered, in ticks.
 const DISK_PROBE_TICKS: u64 = 1200;

@@ -11,7 +11,8 @@ use holdfast_cluster_state::state::{
 };
 use prost::Message as _;
 use raft::eraftpb::{
-    ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry as RaftEntry, EntryType, MessageType, Snapshot,
+    ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry as RaftEntry, EntryType, Message, MessageType,
+    Snapshot,
 };
 use raft::{Ready, StateRole};
 
@@ -103,10 +104,16 @@ impl ConsensusEngine {
         }
 
         if writes || !self.awaiting.is_empty() {
-            // Send heartbeat responses immediately. The other messages must wait for the disk write.
-            let (now, after): (Vec<_>, Vec<_>) = after
-                .into_iter()
-                .partition(|message| message.get_msg_type() == MessageType::MsgHeartbeatResponse);
+            // Most messages must wait for the disk write. A request for votes does not, or all voters would become
+            // candidates during a slow write. The votes then wait for it instead. The log that the request describes must
+            // be on disk, because a vote may arrive after a restart.
+            let log = &self.raft.raft.raft_log;
+            let is_log_written = log.persisted == log.last_index();
+            let (now, after): (Vec<_>, Vec<_>) = after.into_iter().partition(|message| {
+                let kind = message.get_msg_type();
+                kind == MessageType::MsgHeartbeatResponse
+                    || (kind == MessageType::MsgRequestVote && is_log_written)
+            });
             now.into_iter().for_each(|message| self.send_raft(message));
             let number_on_disk = if writes {
                 self.write(persist)
@@ -117,6 +124,7 @@ impl ConsensusEngine {
                 number: number_on_disk,
                 ready: number,
                 messages: after,
+                votes: BTreeMap::new(),
             });
         } else {
             self.raft.on_persist_ready(number);
@@ -145,10 +153,11 @@ impl ConsensusEngine {
         self.measure_write();
         self.persisted_number = self.persisted_number.max(number);
         self.unwritten_since = (self.persisted_number < self.persist_number).then_some(self.clock.patient);
-        let mut done = None;
+        let (mut done, mut votes) = (None, Vec::new());
         while self.awaiting.front().is_some_and(|first| first.number <= number) {
             if let Some(first) = self.awaiting.pop_front() {
                 done = Some(first.ready);
+                votes.extend(first.votes.into_values());
                 first
                     .messages
                     .into_iter()
@@ -168,6 +177,17 @@ impl ConsensusEngine {
                     self.raft.advance_apply_to(index);
                 }
             }
+        }
+        votes.into_iter().for_each(|vote| self.count_vote(vote));
+    }
+
+    /// Passes a vote for this node on to Raft, but only when this node's own vote is on disk. After a restart, the node could
+    /// otherwise vote for a second leader in the same term.
+    pub(super) fn count_vote(&mut self, vote: Message) {
+        match self.awaiting.back_mut() {
+            Some(write) => drop(write.votes.insert(vote.from, vote)),
+            // This fails for the vote of a removed member.
+            None => drop(self.raft.step(vote)),
         }
     }
 
