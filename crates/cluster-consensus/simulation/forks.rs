@@ -2,11 +2,14 @@
 //!
 //! With `is_buggy`, a scenario disables the protection that it tests, and must then fail for some seed.
 
+use std::sync::Arc;
+
 use holdfast_cluster_consensus::engine::{Restored, fork};
 use holdfast_cluster_consensus::proto::envelope::Payload;
 use holdfast_cluster_consensus::proto::recovery::Step;
 use holdfast_cluster_consensus::storage::Store;
-use holdfast_cluster_state::state::ClusterEntry;
+use holdfast_cluster_state::state::{ClusterEntry, Dropped, MEMBER_KEY, Observed};
+use holdfast_cluster_state::{MigrationId, SlotSet};
 
 use super::scenes::two_node_groups;
 use super::world::World;
@@ -105,6 +108,8 @@ pub fn fork_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
     let (name, is_partial) = ("staging".parse()?, seed % 2 == 1);
     // The primaries of a partial fork give up the in-sync replicas that were not copied.
     world.primary_wait_ms = 1000;
+    commit(&mut world, 0, MEMBER_KEY)?;
+    let strays = migrate_a_slot(&mut world)?;
     let copies = start_copies(&mut world, if is_partial { 3 } else { 5 }, |files| {
         // The bug: the copies keep their identity.
         match is_buggy {
@@ -137,11 +142,49 @@ pub fn fork_copies(seed: u64, is_buggy: bool) -> Result<(), String> {
             world.answers.get(&token)
         ));
     }
+    let state = |node| {
+        world
+            .engine(node)
+            .map(|engine| Arc::clone(engine.state()))
+            .ok_or("a node is down")
+    };
+    let (original, fork) = (state(0)?, state(copies[0])?);
+    if fork.settings.get(MEMBER_KEY) == original.settings.get(MEMBER_KEY) {
+        return Err("the fork has the key of the original's bus".into());
+    }
+    if fork.check_drop(strays, Observed::NOTHING).is_ok() {
+        return Err("the fork relies on a migration that its copies may lack".into());
+    }
     let serves = |slot| copies.iter().any(|copy| world.serves(*copy, slot));
     match serves(0) && serves(16383) {
         true => Ok(()),
         false => Err("the fork does not serve".into()),
     }
+}
+
+/// Moves a slot from the first node group to the last. Returns the keys that the source may then drop.
+fn migrate_a_slot(world: &mut World) -> Result<Dropped, String> {
+    let state = Arc::clone(world.engine(0).ok_or("a node is down")?.state());
+    let fence = |slot| {
+        state
+            .owner(slot)
+            .map(|group| group.fence())
+            .ok_or("a slot has no owner")
+    };
+    let (id, slot, from, to) = (MigrationId::from_bytes([1; 20]), 1, fence(0)?, fence(16383)?);
+    let slots = SlotSet::from_iter([slot]);
+    for entry in [
+        ClusterEntry::MigrationBegin { id, from, to, slots },
+        ClusterEntry::MigrationCommit { id },
+    ] {
+        let token = world.propose(0, entry);
+        let is_committed = |world: &World| matches!(world.answers.get(&token), Some(Ok(_)));
+        world.until(5 * SECOND, "a step of the migration is committed", is_committed)?;
+    }
+    Ok(Dropped::Strays {
+        group: from.node_group,
+        slot,
+    })
 }
 
 /// Copies the first `count` nodes, one after the other, and starts the copies behind a firewall.
