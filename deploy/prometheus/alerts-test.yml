@@ -6,14 +6,14 @@ tests:
     input_series:
       # Server a is a primary with three problems.
       - { series: 'redis_instance_info{instance="a", maxmemory_policy="noeviction"}', values: 1+0x9 }
-      - { series: 'redis_memory_used_bytes{instance="a"}', values: 95+0x9 }
+      - { series: 'redis_memory_used_dataset_bytes{instance="a"}', values: 95+0x9 }
       - { series: 'redis_memory_max_bytes{instance="a"}', values: 100+0x9 }
       - { series: 'redis_cluster_in_sync_replicas{instance="a"}', values: 0+0x9 }
       - { series: 'redis_master_repl_offset{instance="a"}', values: 99000000+0x9 }
       - { series: 'redis_connected_slave_offset_bytes{instance="a", slave_state="online"}', values: 1+0x9 }
       # Server b is a replica without a memory limit. It must raise no alert.
       - { series: 'redis_instance_info{instance="b", maxmemory_policy="noeviction"}', values: 1+0x9 }
-      - { series: 'redis_memory_used_bytes{instance="b"}', values: 95+0x9 }
+      - { series: 'redis_memory_used_dataset_bytes{instance="b"}', values: 95+0x9 }
       - { series: 'redis_memory_max_bytes{instance="b"}', values: 0+0x9 }
       - { series: 'redis_cluster_in_sync_replicas{instance="b"}', values: 0+0x9 }
       - { series: 'redis_slave_info{instance="b"}', values: 1+0x9 }

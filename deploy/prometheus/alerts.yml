@@ -60,7 +60,7 @@ groups:
           summary: The data is incomplete. If 'holdfast restore' is no longer running, run it again.
 
       - alert: HoldfastMemoryAlmostFull
-        expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+        expr: redis_memory_used_dataset_bytes / (redis_memory_max_bytes > 0) > 0.9
           and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m
         labels:

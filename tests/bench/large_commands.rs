@@ -7,6 +7,7 @@
 //! With `--products`, runs the commands of search, JSON and the other types whose cost could be a product of two sizes.
 
 use clap::Args;
+use holdfast_tests::large_commands::{Contained, Layout};
 use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run, run_products};
 
 /// Measurements below these thresholds are treated as noise.
@@ -23,6 +24,9 @@ pub struct Arguments {
     /// Run the products of sizes, and check them against the budgets instead of redis-server.
     #[arg(long)]
     products: bool,
+    /// Run all templates in cgroups of 256 MiB: on one server, with a tier, and through the standalone port. Needs root.
+    #[arg(long, conflicts_with = "products")]
+    contained: bool,
 }
 
 /// Describes the measurements in `row` that exceed the limit.
@@ -73,8 +77,40 @@ fn check_products(only: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn check_contained(only: &str) -> anyhow::Result<()> {
+    let plans = [(1_000, 400_000), (50_000, 10_000)].map(|(repetitions, value_bytes)| Plan {
+        repetitions,
+        value_bytes,
+    });
+    let mut has_faults = false;
+    for layout in [Layout::Single, Layout::Tier, Layout::Shards] {
+        // With a write to disk after each command, creating the data of the later plans would take hours.
+        let plans = if layout == Layout::Tier {
+            &plans[..1]
+        } else {
+            &plans[..]
+        };
+        let (count, faults) = Contained::start(layout)?.run_templates(plans, only)?;
+        println!("{layout:?}: {count} commands, {} faults", faults.len());
+        faults.iter().for_each(|fault| println!("  {fault}"));
+        has_faults |= !faults.is_empty();
+    }
+    anyhow::ensure!(
+        !has_faults,
+        "some commands got no reply, evicted a key or ended a server"
+    );
+    Ok(())
+}
+
 pub fn main(arguments: Arguments) -> anyhow::Result<()> {
-    let Arguments { only, products } = arguments;
+    let Arguments {
+        only,
+        products,
+        contained,
+    } = arguments;
+    if contained {
+        return check_contained(&only.unwrap_or_default());
+    }
     if products {
         return check_products(&only.unwrap_or_default());
     }

@@ -12,6 +12,7 @@ mod report;
 mod reshard;
 mod search;
 mod transactions;
+mod value_sizes;
 mod vector_sets;
 
 use std::num::NonZeroUsize;
@@ -38,6 +39,7 @@ enum Benchmark {
     Reshard(reshard::Arguments),
     Search(SearchBenchmark),
     Transactions(transactions::Arguments),
+    ValueSizes(value_sizes::Arguments),
     VectorSets(vector_sets::Arguments),
 }
 
@@ -88,6 +90,7 @@ fn main() -> Result<()> {
         Benchmark::Reshard(arguments) => reshard::main(&arguments),
         Benchmark::Search(benchmark) => search::main(&benchmark),
         Benchmark::Transactions(arguments) => transactions::main(&arguments),
+        Benchmark::ValueSizes(arguments) => value_sizes::main(&arguments),
         Benchmark::VectorSets(arguments) => vector_sets::main(arguments),
     }
 }

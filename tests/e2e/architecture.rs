@@ -8,10 +8,11 @@ mod workspace;
 /// Maps each crate to the crates directly below it. A crate may depend on those crates and on any crate below them.
 const LAYERS: &[(&str, &[&str])] = &[
     ("base-algorithms", &[]),
-    ("resp", &["base-algorithms"]),
+    ("base-memory", &[]),
+    ("resp", &["base-algorithms", "base-memory"]),
     ("base-notify", &[]),
-    ("storage", &["base-algorithms", "base-notify"]),
-    ("base-threads", &[]),
+    ("storage", &["base-algorithms", "base-memory", "base-notify"]),
+    ("base-threads", &["base-memory"]),
     ("rdb", &["storage"]),
     ("replication-log", &["resp"]),
     ("scripting", &["resp"]),
@@ -43,7 +44,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("type-time-series", &["commands"]),
     ("search-aggregate", &["search-query"]),
     ("search-query", &["base-algorithms", "base-shapes"]),
-    ("search-index", &["search-query", "base-hnsw", "base-threads"]),
+    ("search-index", &["search-query", "base-hnsw", "base-memory"]),
     ("base-net", &["config"]),
     ("base-os", &["config"]),
     (

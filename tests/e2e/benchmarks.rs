@@ -38,6 +38,22 @@ fn the_benchmark_runs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
+fn every_write_command_has_a_benchmark_of_value_sizes() -> Result<()> {
+    let output = Command::new(env!("CARGO_BIN_EXE_bench"))
+        .args(["value-sizes", "--elements", "200", "--only", "SADD"])
+        .env("HOLDFAST_BIN", Binary::find(Role::Subject)?.path())
+        .output()?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    assert!(String::from_utf8(output.stdout)?.contains("| `SADD a new%` |"));
+    Ok(())
+}
+
+#[test]
 #[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
     let original = include_str!("../../docs/reference/benchmarks.md");

@@ -4,6 +4,7 @@ mod compression;
 mod disk;
 mod durable;
 mod faults;
+mod limits;
 mod long;
 
 use anyhow::{Result, ensure};

@@ -1,10 +1,14 @@
 //! Tests the standalone port, on which a cluster acts as one standalone server.
 
+mod documented_limits;
 mod failover;
 mod limits;
 mod many_shards;
+mod one_server;
 mod one_shard;
+mod scripts;
 mod sentinel;
+mod several_clients;
 mod transaction_conflicts;
 mod transaction_faults;
 mod transactions;
@@ -44,7 +48,7 @@ fn next(client: &mut Client) -> Result<String> {
     Ok(format!("{:?}", client.receive()?))
 }
 
-/// Waits until the owner of slot 0 has `count` blocked clients.
+/// Waits until the cluster has `count` blocked clients.
 fn wait_for_blocked(client: &mut Client, count: u64) -> Result<()> {
     wait_until("the clients are blocked", || {
         Ok(holdfast_tests::ask::number(client, "clients", "blocked_clients")? == count)

@@ -41,14 +41,12 @@ pub fn number(client: &mut Client, section: &str, field: &str) -> Result<u64> {
         .with_context(|| format!("{field} of INFO {section} is {value:?}"))
 }
 
-/// Returns the memory that does not count toward `maxmemory`, without the threads' own buffers, in bytes.
+/// Returns the memory of large queries and of cursors, in bytes.
 ///
 /// # Errors
 /// Fails if the server does not reply.
-pub fn uncounted_bytes(client: &mut Client) -> Result<u64> {
-    let info = client.call(&["INFO", "memory"])?;
-    let all = number_in(&info, "mem_not_counted_for_evict:")?;
-    Ok(all.saturating_sub(number_in(&info, "mem_thread_buffers:").unwrap_or(0)))
+pub fn query_bytes(client: &mut Client) -> Result<u64> {
+    number(client, "memory", "mem_queries")
 }
 
 /// Returns the memory that counts toward `maxmemory`, in bytes.

@@ -8,6 +8,7 @@
 //! LIST gets the same key for all its arguments. Most of those commands reply with an error. [`products`] has
 //! templates for search, JSON, vector sets, arrays, filters and sketches.
 
+mod contained;
 pub(crate) mod lines;
 mod measure;
 mod products;
@@ -17,6 +18,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 
 use crate::server::{Role, Server};
+pub use contained::{Contained, Layout};
 pub use measure::{Cost, Plan};
 pub use products::PRODUCTS_MAXMEMORY_MB;
 
@@ -103,7 +105,7 @@ pub fn run_products(plans: &[Plan], only: &str, search_timeout_ms: u64) -> Resul
             client.command("MEMORY PURGE")?;
             let settings = format!(
                 "CONFIG SET maxmemory {PRODUCTS_MAXMEMORY_MB}mb maxmemory-policy allkeys-lru search-default-dialect 2 \
-                 search-timeout {search_timeout_ms}"
+                 search-timeout {search_timeout_ms} command-memory-limit 16mb search-total-memory-limit 32mb"
             );
             crate::ask::text(&mut client, &settings)?;
             let ours = measure::run(&mut server, Role::Subject, line, plan)

@@ -112,7 +112,7 @@ def server_commands(r):
     """Commands used by monitoring tools and frameworks."""
     expect("ping", r.ping(), True)
     expect("echo", r.echo("x"), "x")
-    expect("info", r.info("server")["redis_version"][:2], "7.")
+    expect("info", r.info("server")["redis_version"][:2], "8.")
     expect("keyspace", r.info("keyspace")["db0"]["keys"], r.dbsize())
     expect("config", r.config_get("maxmemory"), {"maxmemory": "0"})
     expect("client", r.client_setname("smoke") and r.client_getname(), "smoke")

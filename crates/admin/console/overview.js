@@ -84,7 +84,7 @@ function shortestPeriod(history) {
 }
 
 function problems(fields) {
-  const nearLimit = fields.maxmemory > 0 && fields.used_memory > 0.9 * fields.maxmemory;
+  const nearLimit = fields.maxmemory > 0 && fields.used_memory_dataset > 0.9 * fields.maxmemory;
   return [
     fields.loading === '1' && 'The server is loading its data. Tasks shows the progress.',
     fields.cluster_state === 'fail' && 'The cluster is down. Topology shows the state of each node.',
@@ -102,7 +102,7 @@ function figures(fields, latest, isOther) {
   return [
     stat('Commands/s', count(latest?.ops_per_sec), `${compact(fields.total_commands_processed)} in total`),
     !isOther && stat('Latency p99', micros(latest?.p99_us), median),
-    stat('Memory', bytes(fields.used_memory), fields.maxmemory > 0 ? `of ${bytes(fields.maxmemory)}` : 'no limit'),
+    stat('Memory for data', bytes(fields.used_memory_dataset), fields.maxmemory > 0 ? `of ${bytes(fields.maxmemory)}` : 'no limit'),
     stat('Keys', count(sum(databases(fields), 'keys')), `${compact(sum(databases(fields), 'expires'))} with expiry`),
     stat('Hit rate', percent(fields.keyspace_hits / lookups), `of ${compact(lookups)} lookups`),
     stat('Clients', count(fields.connected_clients), `${count(fields.blocked_clients)} blocked`),

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::crash;
+use holdfast_engine::memory::Share;
 use holdfast_replication::Replication;
 use parking_lot::{Condvar, Mutex};
 
@@ -190,7 +191,7 @@ impl Archiver {
         }
         let recorder = recorder.get_or_insert_default();
         recorder.record(&self.replication, is_last);
-        let dropped = recorder.trim(&engine.config);
+        let dropped = recorder.trim(&engine.config, engine.share(Share::Log));
         let mut state = self.state.lock();
         (state.is_serving, state.buffer_bytes) = (recorder.is_serving, recorder.queued_bytes);
         if !state.is_serving {

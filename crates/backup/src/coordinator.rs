@@ -3,30 +3,28 @@
 
 use std::time::Duration;
 
-use holdfast_base_net::client::{ClientLimits, RespClient};
-use holdfast_cluster_state::SlotSet;
-use holdfast_cluster_state::state::Endpoint;
+use futures_util::future::join_all;
+use holdfast_base_threads::control::block_on;
+use holdfast_cluster_state::state::Node;
+use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_engine::Engine;
 use holdfast_engine::routing::endpoint;
 
 use crate::catalog::{self, BackupFile, BackupManifest};
 use crate::error::{BackupError, Result, failed, transient};
 use crate::joint_cut::Stage;
-use crate::link::{self, ServerLink};
-use crate::part::{PartReport, PartRequest, PartRunner};
+use crate::part::{BackupNodes, PartReport, PartRequest, PartRunner};
 use crate::progress::{BackupCounts, JobControl};
 use crate::store::BackupStore;
 
 /// Interval between requests for the progress of the participants.
 const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between requests for a stage grows in these steps. It is short, because writes may be paused.
-const MIN_STAGE_POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// The delay before each retry, in ms. The total is long enough for a failover with the default settings to finish.
 const RETRY_PAUSES_MS: [u64; 5] = [500, 1000, 2000, 4000, 7500];
-const NODE_TIMEOUT: Duration = Duration::from_secs(10);
-
 pub struct BackupCoordinator<'a> {
     pub local: &'a PartRunner,
+    /// `None` outside a cluster.
+    pub nodes: Option<&'a dyn BackupNodes>,
     pub store: &'a dyn BackupStore,
     pub control: &'a JobControl,
     pub name: &'a str,
@@ -36,8 +34,8 @@ pub struct BackupCoordinator<'a> {
 }
 
 struct BackupParticipant {
-    /// The connection to the participant. `None` if the participant is this node.
-    link: Option<ServerLink>,
+    /// The node and its address. `None` if the participant is this node.
+    node: Option<(NodeId, String)>,
     file: String,
     report: PartReport,
 }
@@ -59,10 +57,7 @@ impl BackupCoordinator<'_> {
         let mut nodes = participants(&self.local.replication.engine)?;
         let outcome = self.collect(&mut nodes).and_then(|files| self.commit(files));
         if outcome.is_err() {
-            for node in &mut nodes {
-                let file = node.file.clone();
-                let _best_effort = self.ask(node, &PartRequest::Abort { file });
-            }
+            let _best_effort = self.ask_all(&mut nodes, |file| PartRequest::Abort { file });
             if let Err(error) = catalog::delete(self.store, self.name) {
                 tracing::warn!(%error, "Failed to delete the files of an incomplete backup");
             }
@@ -75,17 +70,11 @@ impl BackupCoordinator<'_> {
         let routing = self.local.replication.engine.routing.get();
         let is_alone =
             nodes.len() == 1 || routing.is_none_or(|routing| !routing.view().state.has_standalone_port());
-        for node in &mut *nodes {
-            let (backup, file) = (self.name.to_owned(), node.file.clone());
-            self.ask(
-                node,
-                &PartRequest::Start {
-                    backup,
-                    file,
-                    is_alone,
-                },
-            )?;
-        }
+        self.ask_all(nodes, |file| PartRequest::Start {
+            backup: self.name.to_owned(),
+            file,
+            is_alone,
+        })?;
         for stage in [Stage::Ready, Stage::Drained, Stage::Paused, Stage::Cut]
             .into_iter()
             .filter(|_| !is_alone)
@@ -94,10 +83,7 @@ impl BackupCoordinator<'_> {
         }
         loop {
             self.control.sleep(PROGRESS_REQUEST_INTERVAL)?;
-            for node in nodes.iter_mut().filter(|node| node.report.file.is_none()) {
-                let file = node.file.clone();
-                node.report = self.ask(node, &PartRequest::Poll { file })?;
-            }
+            self.ask_all(nodes, |file| PartRequest::Poll { file })?;
             let counts = nodes.iter().map(|node| node.report.counts);
             *self.control.counts.lock() = counts.fold(BackupCounts::default(), BackupCounts::plus);
             if let Some(files) = nodes.iter().map(|node| node.report.file.clone()).collect() {
@@ -108,15 +94,10 @@ impl BackupCoordinator<'_> {
 
     /// Lets all nodes go on to `stage`, and waits until they have reached it.
     fn advance(&self, nodes: &mut [BackupParticipant], stage: Stage) -> Result<()> {
-        let mut delay = Duration::ZERO;
         while nodes.iter().any(|node| node.report.stage < stage) {
-            self.control.sleep(delay)?;
+            self.control.check()?;
             // Ask those that are ready too, so that a node that has given up is noticed.
-            for node in &mut *nodes {
-                let file = node.file.clone();
-                node.report = self.ask(node, &PartRequest::Advance { file, stage })?;
-            }
-            delay = PROGRESS_REQUEST_INTERVAL.min(delay + MIN_STAGE_POLL_INTERVAL);
+            self.ask_all(nodes, |file| PartRequest::Advance { file, stage })?;
         }
         Ok(())
     }
@@ -133,24 +114,33 @@ impl BackupCoordinator<'_> {
         Ok(manifest)
     }
 
-    fn ask(&self, node: &mut BackupParticipant, request: &PartRequest) -> Result<PartReport> {
-        let Some(link) = &mut node.link else {
-            return self.local.handle(request);
+    /// Sends a request about its file to each node that has not finished it, and keeps their reports.
+    fn ask_all(
+        &self,
+        nodes: &mut [BackupParticipant],
+        request: impl Fn(String) -> PartRequest,
+    ) -> Result<()> {
+        let ask = async |participant: &mut BackupParticipant| {
+            let request = request(participant.file.clone());
+            participant.report = match (&participant.node, self.nodes) {
+                (Some((node, address)), Some(nodes)) => nodes
+                    .ask(*node, request)
+                    .await
+                    .map_err(|error| error.about(address))?,
+                (Some(_), None) => return Err(transient("this node is starting")),
+                (None, _) => self.local.handle(&request).await?,
+            };
+            Ok(())
         };
-        let reply = link.call(&[
-            b"HF.BACKUP",
-            b"NODE",
-            &serde_json::to_vec(request).map_err(failed)?,
-        ])?;
-        let report: Result<PartReport> = serde_json::from_slice(link::bytes(&reply)).map_err(failed)?;
-        report.map_err(|error| error.about(&link.address))
+        let unfinished = nodes.iter_mut().filter(|node| node.report.file.is_none());
+        block_on(join_all(unfinished.map(ask))).into_iter().collect()
     }
 }
 
-/// Connects to each primary that has slots.
+/// Returns the primaries that have slots.
 fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
-    let participant = |link| BackupParticipant {
-        link,
+    let participant = |node| BackupParticipant {
+        node,
         file: catalog::new_file_name(),
         report: PartReport::default(),
     };
@@ -162,31 +152,16 @@ fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
     if let Some(slot) = SlotSet::all().iter().find(|slot| state.owner(*slot).is_none()) {
         return Err(transient(format!("slot {slot} is not assigned to a node")));
     }
-    state
-        .nodes
-        .values()
-        .filter(|node| state.is_primary(node.id) && state.has_slots(node.node_group))
-        .map(|node| {
-            (node.id != view.me)
-                .then(|| connect(engine, &node.endpoint))
-                .transpose()
-                .map(participant)
-        })
-        .collect()
-}
-
-/// Connects to `node` with the same settings as a replication link, such as `tls-replication`.
-fn connect(engine: &Engine, node: &Endpoint) -> Result<ServerLink> {
-    let config = &engine.config;
-    let port = endpoint::port(node, config.tls_replication());
-    let limits = ClientLimits {
-        timeout: NODE_TIMEOUT,
-        max_reply_bytes: link::MAX_REPLY_BYTES,
+    let nodes = state.nodes.values();
+    let primaries = nodes.filter(|node| state.is_primary(node.id) && state.has_slots(node.node_group));
+    let address = |node: &Node| {
+        format!(
+            "{}:{}",
+            node.endpoint.ip,
+            endpoint::port(&node.endpoint, engine.config.tls_replication())
+        )
     };
-    ServerLink::open(
-        format!("{}:{port}", node.ip),
-        RespClient::connect_to_node(config, &engine.tls, (&node.ip, port), NODE_TIMEOUT, limits),
-        &config.masteruser(),
-        &config.masterauth(),
-    )
+    Ok(primaries
+        .map(|node| participant((node.id != view.me).then(|| (node.id, address(node)))))
+        .collect())
 }

@@ -1,7 +1,7 @@
 //! The operations behind HF.BACKUP, and the schedule. One backup or verification runs at a time.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use holdfast_engine::{Engine, crash};
 use holdfast_replication::Replication;
@@ -13,7 +13,7 @@ use crate::catalog::{self, BackupManifest};
 use crate::coordinator::BackupCoordinator;
 use crate::error::{Result, failed};
 use crate::file::BackupFolder;
-use crate::part::PartRunner;
+use crate::part::{BackupNodes, PartReport, PartRequest, PartRunner};
 use crate::progress::{BackupCounts, JobControl};
 use crate::store;
 
@@ -55,6 +55,8 @@ pub struct BackupStatus {
 pub struct Backups {
     engine: Arc<Engine>,
     parts: Arc<PartRunner>,
+    /// Unset outside a cluster.
+    nodes: OnceLock<Box<dyn BackupNodes>>,
     /// The archive of the log.
     pub archiver: Arc<Archiver>,
     state: Mutex<BackupState>,
@@ -106,6 +108,7 @@ impl Backups {
             engine: Arc::clone(&replication.engine),
             archiver: Archiver::new(&parts),
             parts,
+            nodes: OnceLock::new(),
             state: Mutex::default(),
             listings: Arc::default(),
             has_warned_of_restore: AtomicBool::new(false),
@@ -173,14 +176,17 @@ impl Backups {
         Ok(())
     }
 
-    /// Handles HF.BACKUP NODE, a request from the node that coordinates a backup.
+    /// Lets this node coordinate the backups of its cluster. A second call is ignored.
+    pub fn join_cluster(&self, nodes: Box<dyn BackupNodes>) {
+        self.nodes.get_or_init(|| nodes);
+    }
+
+    /// Handles a request from the node that coordinates a backup.
     ///
     /// # Errors
-    /// Fails if the request is malformed.
-    pub fn handle_node_request(&self, request: &[u8]) -> Result<Vec<u8>> {
-        let request =
-            serde_json::from_slice(request).map_err(|_| failed("invalid HF.BACKUP NODE request"))?;
-        serde_json::to_vec(&self.parts.handle(&request)).map_err(failed)
+    /// Fails if this node cannot start or finish its part.
+    pub async fn answer(&self, request: PartRequest) -> Result<PartReport> {
+        self.parts.handle(&request).await
     }
 
     /// Returns the fields for INFO.
@@ -332,6 +338,7 @@ impl BackupGuard {
         tracing::info!(name, "Backup started");
         let manifest = BackupCoordinator {
             local: &self.backups.parts,
+            nodes: self.backups.nodes.get().map(|nodes| &**nodes),
             store,
             control: &self.control,
             name,

@@ -8,10 +8,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster_state::SlotSet;
-use holdfast_engine::transactions::protocol::Drain;
-use holdfast_engine::{Engine, WritePause};
-use parking_lot::{Condvar, Mutex};
+use holdfast_base_threads::control::block_on;
+use holdfast_engine::Engine;
+use holdfast_engine::wait::WaitReason;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, transient};
@@ -21,9 +22,6 @@ use crate::progress::JobControl;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest pause of writes.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval at which a waiting node checks whether the backup was aborted.
-const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-
 /// How far a primary is on the way to its snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
@@ -44,11 +42,8 @@ pub enum Stage {
 pub struct JointCut {
     reached: Mutex<Stage>,
     allowed: Mutex<Stage>,
-    changed: Condvar,
     is_alone: bool,
 }
-
-struct Pause<'a>(&'a Engine);
 
 impl JointCut {
     /// If `is_alone`, the snapshot starts without regard to other primaries.
@@ -56,7 +51,6 @@ impl JointCut {
         Self {
             reached: Mutex::default(),
             allowed: Mutex::default(),
-            changed: Condvar::new(),
             is_alone,
         }
     }
@@ -65,9 +59,9 @@ impl JointCut {
         *self.reached.lock()
     }
 
-    pub fn allow(&self, stage: Stage) {
+    pub fn allow(&self, engine: &Engine, stage: Stage) {
         *self.allowed.lock() = stage;
-        self.changed.notify_all();
+        engine.waits.wake(WaitReason::Cluster);
     }
 
     /// Calls `cut` when all primaries have paused. The caller must have claimed the snapshot.
@@ -78,41 +72,39 @@ impl JointCut {
         if self.is_alone {
             return Ok(cut());
         }
-        self.reach(Stage::Ready, READY_TIMEOUT, control)?;
+        self.reach(engine, Stage::Ready, READY_TIMEOUT, control)?;
         let timeout = engine.config.cluster_transaction_timeout();
-        let drain = Drain::blocking(engine, &SlotSet::all(), timeout);
-        let drain = drain.ok_or_else(|| transient("a transaction over several shards has not ended"))?;
-        self.reach(Stage::Drained, timeout, control)?;
-        engine.set_write_pause(WritePause::Backup, true);
-        let _pause = Pause(engine);
-        self.reach(Stage::Paused, PAUSE_TIMEOUT, control)?;
+        let mut stop = WriteStop::new(engine, StopCause::Backup);
+        if !block_on(stop.drain(timeout)) {
+            return Err(transient("a transaction over several shards has not ended"));
+        }
+        self.reach(engine, Stage::Drained, timeout, control)?;
+        stop.pause();
+        self.reach(engine, Stage::Paused, PAUSE_TIMEOUT, control)?;
         let point = cut();
-        if !drain.is_in_force() {
+        if !stop.refuses_transactions() {
             return Err(transient("the node's role has changed"));
         }
-        *self.reached.lock() = Stage::Cut;
+        self.report(engine, Stage::Cut);
         Ok(point)
     }
 
     /// Reports `stage`, and waits until the next one is allowed.
-    fn reach(&self, stage: Stage, timeout: Duration, control: &JobControl) -> Result<()> {
-        *self.reached.lock() = stage;
-        let (deadline, mut allowed) = (Instant::now() + timeout, self.allowed.lock());
-        while *allowed <= stage {
-            control.check()?;
-            if Instant::now() > deadline {
-                return Err(transient(
-                    "the other primaries were not ready for their snapshots in time",
-                ));
-            }
-            self.changed.wait_for(&mut allowed, ABORT_CHECK_INTERVAL);
-        }
-        Ok(())
+    fn reach(&self, engine: &Engine, stage: Stage, timeout: Duration, control: &JobControl) -> Result<()> {
+        self.report(engine, stage);
+        let attempt = || match control.check() {
+            Ok(()) if *self.allowed.lock() <= stage => Err(WaitReason::Cluster.until_woken()),
+            checked => Ok(checked),
+        };
+        block_on(engine.retry_until(Some(Instant::now() + timeout), attempt)).unwrap_or_else(|| {
+            Err(transient(
+                "the other primaries were not ready for their snapshots in time",
+            ))
+        })
     }
-}
 
-impl Drop for Pause<'_> {
-    fn drop(&mut self) {
-        self.0.set_write_pause(WritePause::Backup, false);
+    fn report(&self, engine: &Engine, stage: Stage) {
+        *self.reached.lock() = stage;
+        engine.waits.wake(WaitReason::Cluster);
     }
 }

@@ -4,7 +4,7 @@
 //! jobs        the current job and the schedule       catalog   names, manifests and retention
 //! coordinator collects a file from each primary      file      reads a file and checks it
 //! part        this node's file                       store     a directory or a bucket
-//! scan        the snapshot behind that file          link      a connection to another server
+//! scan        the snapshot behind that file          link      a tool's connection to a server
 //! restore     `holdfast restore`                     marker    marks an incomplete restore
 //! archive     the log between backups (ADR 0082)     tool      `holdfast backup`
 //! ```
@@ -18,7 +18,6 @@ mod catalog;
 mod coordinator;
 mod error;
 mod file;
-mod in_flight;
 mod jobs;
 mod joint_cut;
 mod link;
@@ -35,5 +34,6 @@ pub use archive::{ArchiveStatus, Archiver};
 pub use error::BackupError;
 pub use jobs::{BackupJob, BackupStatus, Backups};
 pub use link::ServerLink;
+pub use part::{BackupNodes, PartReport, PartRequest};
 pub use progress::BackupCounts;
 pub use restore::connect::RestoreConnection;

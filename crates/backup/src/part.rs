@@ -1,11 +1,14 @@
 //! This node's part of a backup. The node writes one file to the store, and verifies the file by reading it back. The
-//! coordinator starts this work and polls its status, either with direct calls or through HF.BACKUP NODE.
+//! coordinator starts this work and polls its status, directly or through [`BackupNodes`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
+use holdfast_cluster_state::NodeId;
 use holdfast_engine::crash;
+use holdfast_engine::wait::WaitReason;
 use holdfast_replication::Replication;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -15,22 +18,30 @@ use crate::error::{Result, failed, transient};
 use crate::file::{BackupFolder, DigestReader};
 use crate::joint_cut::{JointCut, Stage};
 use crate::progress::{BackupCounts, JobControl};
-use crate::{in_flight, scan, store};
+use crate::{scan, store};
 
 /// This node aborts its part of a backup if the coordinator does not poll within this time.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
-/// The memory of the buffers that encode, encrypt, write and verify a file, in bytes.
-const WORK_BUFFER_BYTES: u64 = 2 << 20;
+
+/// The longest time for which [`PartRequest::Advance`] waits. The coordinator then repeats it.
+const ADVANCE_WAIT: Duration = Duration::from_millis(200);
+
+/// Passes a coordinator's requests to the nodes of a cluster. The `server` crate implements this trait.
+pub trait BackupNodes: std::fmt::Debug + Send + Sync {
+    /// Sends a request at once, and returns a future for the result of [`crate::Backups::answer`] on that node.
+    fn ask(&self, node: NodeId, request: PartRequest) -> BoxFuture<'static, Result<PartReport>>;
+}
 
 /// A request from the coordinator. It never contains a destination or credentials; each node uses its own.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "other crates only pass it on")]
 pub enum PartRequest {
     Start {
         backup: String,
         file: String,
         is_alone: bool,
     },
-    /// Lets the node go on to this stage, and polls it.
+    /// Lets the node continue to this stage, and waits a moment for that.
     Advance {
         file: String,
         stage: Stage,
@@ -43,12 +54,13 @@ pub enum PartRequest {
     },
 }
 
-#[derive(Default, Serialize, Deserialize)]
+/// How far a node's part has come.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct PartReport {
-    pub counts: BackupCounts,
-    pub stage: Stage,
+    pub(crate) counts: BackupCounts,
+    pub(crate) stage: Stage,
     /// `None` until the file is stored and verified.
-    pub file: Option<BackupFile>,
+    pub(crate) file: Option<BackupFile>,
 }
 
 /// Runs this node's part of a backup, for one backup at a time.
@@ -78,7 +90,7 @@ impl PartRunner {
         }
     }
 
-    pub fn handle(&self, request: &PartRequest) -> Result<PartReport> {
+    pub async fn handle(&self, request: &PartRequest) -> Result<PartReport> {
         match request {
             PartRequest::Start {
                 backup,
@@ -87,7 +99,16 @@ impl PartRunner {
             } => self.start(backup, file, *is_alone)?,
             PartRequest::Advance { file, stage } => {
                 let part = self.find(file)?;
-                part.cut.allow(*stage);
+                let engine = &self.replication.engine;
+                part.cut.allow(engine, *stage);
+                let has_reached = || {
+                    (part.cut.reached() >= *stage)
+                        .then_some(())
+                        .ok_or(WaitReason::Cluster.until_woken())
+                };
+                engine
+                    .retry_until(Some(Instant::now() + ADVANCE_WAIT), has_reached)
+                    .await;
                 return part.poll();
             }
             PartRequest::Abort { file } => self.abort(&*self.find(file)?),
@@ -125,6 +146,7 @@ impl PartRunner {
 
     fn abort(&self, part: &BackupPart) {
         part.control.abort();
+        self.replication.engine.waits.wake(WaitReason::Cluster);
         self.replication.persistence.snapshots.wake_waiting();
     }
 
@@ -180,7 +202,6 @@ impl BackupPart {
     }
 
     fn run(&self, replication: &Replication) -> Result<BackupFile> {
-        let _buffers = in_flight::reserve(WORK_BUFFER_BYTES);
         let store = store::configured(&replication.engine)?;
         // Refuse to overwrite a file. If the store is unreachable, this check fails before any snapshot is started.
         if store

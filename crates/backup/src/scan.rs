@@ -23,8 +23,8 @@ use holdfast_storage::value::{Kind, ValueRef};
 use crate::archive::{self, chain::LogBase};
 use crate::error::{BackupError, Result, failed, transient};
 use crate::joint_cut::JointCut;
+use crate::marker;
 use crate::progress::JobControl;
-use crate::{in_flight, marker};
 
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 32;
@@ -175,7 +175,7 @@ fn cancelled() -> BackupError {
 impl Write for &BackupScan<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        self.send(Some(in_flight::hold(chunk.to_vec())))
+        self.send(Some(bytes::Bytes::from(chunk.to_vec())))
             .map_err(io::Error::other)?;
         Ok(chunk.len())
     }

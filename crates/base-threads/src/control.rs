@@ -13,7 +13,7 @@ use std::time::Instant;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
-use crate::memory;
+use holdfast_base_memory::allocated;
 
 static RUNTIME: LazyLock<io::Result<Handle>> = LazyLock::new(|| {
     let runtime = crate::runtime().thread_name("resolve").enable_all().build()?;
@@ -65,7 +65,7 @@ pub fn spawn_owned<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
 /// # Panics
 /// Panics if a tokio task calls it.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    memory::publish();
+    allocated::publish();
     handle().block_on(future)
 }
 

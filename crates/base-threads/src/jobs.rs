@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use crate::memory;
+use holdfast_base_memory::allocated;
 
 /// Time after which an idle thread exits.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
         IS_AWAITED.set(true);
         let outcome = catch_unwind(AssertUnwindSafe(work));
         IS_AWAITED.set(false);
-        memory::publish();
+        allocated::publish();
         if let Ok(value) = outcome {
             let _no_longer_awaited = sender.send(value);
         }
@@ -96,7 +96,7 @@ pub(crate) fn is_awaited() -> bool {
 
 /// Waits for a job. Returns `None` if the thread should exit.
 fn next_job() -> Option<Job> {
-    memory::publish();
+    allocated::publish();
     let mut pool = POOL.lock();
     pool.idle_threads += 1;
     HANDED_OVER.wait_while_for(&mut pool, |pool| pool.handed_over.is_empty(), IDLE_TIMEOUT);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use crate::event_loop::EventLoop;
-use crate::memory;
+use holdfast_base_memory::allocated;
 
 /// Interval between checks for slow tasks. If the same task is running at two consecutive checks, its event loop moves
 /// to another thread.
@@ -144,7 +144,7 @@ impl LoopPool {
 
     /// Waits for a loop that needs a thread. Returns `None` once the pool has stopped.
     fn next_loop(&self) -> Option<Arc<EventLoop>> {
-        memory::publish();
+        allocated::publish();
         let mut state = self.state.lock();
         while !self.is_stopped.load(SeqCst) {
             if let Some(event_loop) = state.unattended.pop() {
@@ -170,7 +170,7 @@ impl LoopPool {
             if self.check_loops() {
                 self.monitor_is_parked.store(false, SeqCst);
             } else {
-                memory::publish();
+                allocated::publish();
                 std::thread::park();
             }
             std::thread::sleep(CHECK_INTERVAL);

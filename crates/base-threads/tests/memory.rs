@@ -3,8 +3,8 @@
 
 use std::sync::mpsc::channel;
 
-use holdfast_base_threads::budget::MemoryCharge;
-use holdfast_base_threads::{blocking, memory, runtime, spawn};
+use holdfast_base_memory::allocated;
+use holdfast_base_threads::{blocking, runtime, spawn};
 use tikv_jemalloc_ctl::{epoch, stats};
 
 #[global_allocator]
@@ -15,10 +15,9 @@ const MB: usize = 1 << 20;
 /// Asserts that the sum of the per-thread counters matches the allocator's total. The tolerance grows with the number
 /// of `threads`, because the allocator's total includes each thread's cache.
 fn assert_exact(when: &str, threads: usize) {
-    memory::publish();
     epoch::advance().expect("the allocator answers");
     let allocated = stats::allocated::read().expect("the allocator answers");
-    let used = memory::used() as usize;
+    let used = allocated::total() as usize;
     assert!(
         used.abs_diff(allocated) < MB + threads * MB / 8,
         "{when}: {used}, but {allocated} are allocated"
@@ -35,7 +34,7 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
             let (give, (go_on, wait)) = (give.clone(), channel::<()>());
             let thread = spawn("giver", move || {
                 let _taker_waits = give.send(vec![1u8; MB / 2]);
-                memory::publish();
+
                 let _told = wait.recv();
             });
             (thread.expect("a thread starts"), go_on)
@@ -65,7 +64,7 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
         });
     });
     receiver.recv().expect("it tells");
-    let sum = || memory::used() as usize;
+    let sum = || allocated::total() as usize;
     while sum() < 20 * MB {
         std::thread::yield_now();
     }
@@ -76,38 +75,4 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
         .join()
         .expect("it does not panic");
     assert_exact("after a runtime's end", 2);
-    check_growth();
-}
-
-/// Checks that one thread sees every way in which another thread can raise the memory that counts toward a limit.
-fn check_growth() {
-    let growth_during = |work: fn() -> Vec<Vec<u8>>| {
-        let before = memory::growth();
-        let kept = spawn("grower", work).expect("a thread starts").join();
-        let grown = memory::growth() - before;
-        drop(kept);
-        grown
-    };
-    let least = 4 * MB as i64 - memory::GROWTH_STEP_BYTES;
-    let in_small_steps = || {
-        let step = |_| (vec![1u8; 1024], memory::publish()).0;
-        (0..4096).map(step).collect()
-    };
-    assert!(growth_during(in_small_steps) >= least);
-    let as_a_client_buffer = || {
-        let buffer = vec![1u8; 4 * MB];
-        memory::note_client_buffers(4 * MB as i64);
-        memory::publish();
-        vec![buffer]
-    };
-    assert!(growth_during(as_a_client_buffer) < MB as i64);
-    let until_a_charge_ends = || {
-        let (buffer, mut charge) = (vec![1u8; 4 * MB], MemoryCharge::default());
-        charge.set(4 * MB as u64);
-        let before = memory::growth();
-        drop(charge);
-        assert!(memory::growth() - before >= 4 * MB as i64);
-        vec![buffer]
-    };
-    assert!(growth_during(until_a_charge_ends) >= least);
 }

@@ -1226,6 +1226,55 @@ pub struct NodeMeta {
     #[prost(uint64, tag = "44")]
     pub role_lease_ms: u64,
 }
+/// What a call asks for. It is the first byte of the request. The rest is the type in parentheses, encoded with postcard
+/// (crates/cluster/src/calls.rs). A change to such a type needs a new service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CallService {
+    Unspecified = 0,
+    /// A part of a query over all keys, or of a change to an index (cluster: search::NodeRequest).
+    Search = 1,
+    /// A node's report about itself (cluster: shape::ReportRequest).
+    Report = 2,
+    /// A manual failover (cluster: shape::TakeOverRequest).
+    TakeOver = 3,
+    /// A node's part of an administrative command (cluster: requests::AtRevision).
+    Command = 4,
+    /// A primary's part of a backup (backup: PartRequest).
+    Backup = 5,
+    /// The sources of cached scripts (forwarding: SourcesRequest).
+    Scripts = 6,
+}
+impl CallService {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CALL_SERVICE_UNSPECIFIED",
+            Self::Search => "CALL_SERVICE_SEARCH",
+            Self::Report => "CALL_SERVICE_REPORT",
+            Self::TakeOver => "CALL_SERVICE_TAKE_OVER",
+            Self::Command => "CALL_SERVICE_COMMAND",
+            Self::Backup => "CALL_SERVICE_BACKUP",
+            Self::Scripts => "CALL_SERVICE_SCRIPTS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CALL_SERVICE_UNSPECIFIED" => Some(Self::Unspecified),
+            "CALL_SERVICE_SEARCH" => Some(Self::Search),
+            "CALL_SERVICE_REPORT" => Some(Self::Report),
+            "CALL_SERVICE_TAKE_OVER" => Some(Self::TakeOver),
+            "CALL_SERVICE_COMMAND" => Some(Self::Command),
+            "CALL_SERVICE_BACKUP" => Some(Self::Backup),
+            "CALL_SERVICE_SCRIPTS" => Some(Self::Scripts),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod bus_client {
     #![allow(

@@ -175,7 +175,6 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         next_token: 0,
         meetings: Vec::new(),
         resets: Vec::new(),
-        charge: Default::default(),
     };
     let parts = bus::Parts {
         listeners: options.listen,

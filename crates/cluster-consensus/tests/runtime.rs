@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use holdfast_base_threads::budget::MemoryBudget;
+use holdfast_base_memory::budget::MemoryBudget;
 use holdfast_cluster_consensus::engine::{
     ConsensusConfig, ConsensusEvent, DataPlaneReport, Founding, ProposeError,
 };

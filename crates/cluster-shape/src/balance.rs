@@ -117,6 +117,13 @@ impl<'s> Situation<'s> {
                 from.name()
             )
         })?;
+        let room = targets
+            .iter()
+            .map(|to| self.room(to).0)
+            .fold(0, u64::saturating_add);
+        if self.facts.bytes(&from.slots) > room {
+            return Err(self.lacks_memory(smallest));
+        }
         let (share, rest) = (self.fair_share(), self.weight(&from.slots));
         let moved = targets.iter().find_map(|to| {
             // The margin avoids a migration for the last few slots.

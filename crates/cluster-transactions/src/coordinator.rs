@@ -243,6 +243,19 @@ impl Coordinator {
         }
     }
 
+    pub fn suspend_requests_for(&mut self, group: GroupId, out: &mut Outbox) -> bool {
+        let mut has_suspended = false;
+        for request in self
+            .requests
+            .values_mut()
+            .filter(|request| request.pending.contains_key(&group))
+        {
+            request.abort(out);
+            has_suspended = true;
+        }
+        has_suspended
+    }
+
     pub fn give_up_on(&mut self, group: GroupId, out: &mut Outbox) {
         self.decisions.retain(|&id, decision| {
             decision.unconfirmed.remove(&group);

@@ -152,6 +152,12 @@ impl<S: Shards> Primary<S> {
         self.coordinator.give_up_on(group, &mut self.out);
     }
 
+    /// Aborts the attempts that wait for a node group which cannot be reached, so that they keep no holds elsewhere. Their
+    /// requests start again at the next tick. Returns `false` if there were none.
+    pub fn suspend_requests_for(&mut self, group: GroupId) -> bool {
+        self.coordinator.suspend_requests_for(group, &mut self.out)
+    }
+
     /// Changes the limits. Running requests keep their deadlines.
     pub fn set_limits(&mut self, limits: Limits) {
         (self.coordinator.limits, self.participant.limits) = (limits, limits);

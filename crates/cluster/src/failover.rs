@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use holdfast_base_threads::control;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
-use holdfast_engine::WritePause;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
@@ -76,7 +76,8 @@ struct ActiveFailover {
     epoch: u64,
     last_request_at: Instant,
     /// True while the failover is being committed.
-    is_sealed: bool,
+    is_committing: bool,
+    stop: WriteStop,
 }
 
 impl ManualFailover {
@@ -301,15 +302,14 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     let mut running = manual_failover.running.lock();
     if let Some(now) = &*running {
         let is_decided = !is_primary_in_epoch(&view, now.epoch);
-        let has_given_up = !now.is_sealed && now.last_request_at.elapsed() > REQUEST_SILENCE_TIMEOUT;
+        let has_given_up = !now.is_committing && now.last_request_at.elapsed() > REQUEST_SILENCE_TIMEOUT;
         if is_decided || has_given_up {
             if has_given_up {
                 tracing::warn!(
                     "Manual failover: the replica stopped requesting it, so this node remains primary"
                 );
             }
-            *running = None;
-            release(cluster);
+            resume_writes(cluster, &mut running);
         }
     }
     let Some(request) = request.filter(|request| {
@@ -319,21 +319,20 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     };
     let now = running.get_or_insert_with(|| {
         tracing::warn!("Manual failover requested by replica {}.", request.to);
-        cluster.replication.failover.set_log_frozen(true);
-        cluster.engine.set_write_pause(WritePause::ManualFailover, true);
         ActiveFailover {
             to: request.to,
             epoch: request.epoch,
             last_request_at: Instant::now(),
-            is_sealed: false,
+            is_committing: false,
+            stop: WriteStop::paused(&cluster.engine, StopCause::ClusterFailover),
         }
     });
-    if now.to != request.to || now.is_sealed {
+    if now.to != request.to || now.is_committing {
         return;
     }
     now.last_request_at = Instant::now();
-    if seal(cluster, request) {
-        now.is_sealed = true;
+    if close_log_if_received(cluster, request, &now.stop) {
+        now.is_committing = true;
         propose_failover(cluster, &view, request);
     }
 }
@@ -348,7 +347,7 @@ fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
 
 /// Blocks all further writes and returns `true` if the replica has the whole log. Returns `false` for a replica that is
 /// not replicating from this node, because its offset may refer to another primary's log.
-fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
+fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, stop: &WriteStop) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
     // Changes to function libraries are logged without taking a shard lock, so they must be blocked separately.
     let _functions = cluster.engine.scripts.libraries.change();
@@ -357,17 +356,15 @@ fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
         replica.is_some_and(|replica| replica.stage() == ReplicaStage::Online && !replica.client.is_killed());
     let has_all = follows && cluster.engine.log.end_offset() == request.offset;
     if has_all {
-        cluster.routing.set_sealed(true);
+        stop.close_log();
     }
     has_all
 }
 
-fn release(cluster: &Cluster) {
+fn resume_writes(cluster: &Cluster, running: &mut Option<ActiveFailover>) {
     // The failover attempt may have added a replica to the in-sync set. Reload the set before writes resume.
     in_sync::watch::refresh(cluster);
-    cluster.routing.set_sealed(false);
-    cluster.replication.failover.set_log_frozen(false);
-    cluster.engine.set_write_pause(WritePause::ManualFailover, false);
+    *running = None;
 }
 
 /// Proposes the failover to the Raft group. If the proposal is committed, the role change arrives in a new view. If the
@@ -431,8 +428,7 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
 fn end(cluster: &Cluster, epoch: u64) {
     let mut running = cluster.manual_failover.running.lock();
     if running.as_ref().is_some_and(|now| now.epoch == epoch) {
-        *running = None;
-        release(cluster);
+        resume_writes(cluster, &mut running);
     }
 }
 
@@ -462,17 +458,19 @@ mod tests {
     fn stale_commit_does_not_end_a_newer_failover() {
         let cluster = &single_node();
         let manual_failover = &cluster.manual_failover;
+        let stop = WriteStop::new(&cluster.engine, StopCause::ClusterFailover);
+        stop.close_log();
         *manual_failover.running.lock() = Some(ActiveFailover {
             to: cluster.view().me,
             epoch: 6,
             last_request_at: Instant::now(),
-            is_sealed: true,
+            is_committing: true,
+            stop,
         });
-        cluster.routing.set_sealed(true);
         end(cluster, 5);
-        assert!(cluster.routing.is_sealed(), "writes would be lost");
+        assert!(cluster.engine.write_stops.is_log_closed(), "writes would be lost");
         end(cluster, 6);
-        assert!(!cluster.routing.is_sealed());
+        assert!(!cluster.engine.write_stops.is_log_closed());
     }
 
     #[test]
@@ -480,7 +478,7 @@ mod tests {
         let cluster = &single_node();
         let view = cluster.view();
         let epoch = view.my_node_group().expect("a shard").epoch;
-        let _sealing = cluster.manual_failover.running.lock();
+        let _closing_the_log = cluster.manual_failover.running.lock();
         let until = Instant::now() + REQUEST_INTERVAL;
         assert!(!has_taken_over(cluster, view.me, epoch, until));
     }

@@ -14,7 +14,7 @@
 //! plane         the interface to the control plane            shape         keeps the stated shape
 //! obsolete      sets aside the data of a node that leaves     events        the history for CLUSTER EVENTS
 //! slot_owner    gives an empty slot to another node           requests      asks another node to do its part
-//! doubtful_keys keeps keys that no migration has moved
+//! doubtful_keys keeps keys that no migration has moved        calls         typed requests between nodes
 //! round_pace    how often an idle node reports
 //! ```
 //!
@@ -24,6 +24,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod calls;
 pub mod claim;
 pub mod convert;
 pub mod doubtful_keys;
@@ -73,6 +74,7 @@ use holdfast_replication::Replication;
 use parking_lot::Mutex;
 
 use failover::ManualFailover;
+use in_sync::messages::OutgoingMessage;
 use plane::ClusterControl;
 
 pub use search::{KeyMove, KeyMoves};
@@ -90,6 +92,8 @@ pub struct Cluster {
     /// The state used to route commands by slot.
     pub routing: Arc<SlotRouting>,
     plane: Arc<dyn ClusterControl>,
+    /// The requests to and from other nodes.
+    pub calls: Arc<calls::Calls>,
     /// For each failed primary that owns slots, the time when it was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
     /// The last logged `cluster_state`: `Some(None)` for `ok`, and `Some(Some(reason))` for `fail`.
@@ -160,9 +164,18 @@ impl Cluster {
         self.routing.view()
     }
 
+    /// Sends a message to the subscribers on this node and on the others.
+    pub fn publish(&self, message: OutgoingMessage) {
+        match message.is_sharded {
+            true => self.engine.pubsub.spublish(&message.channel, &message.payload),
+            false => self.engine.pubsub.publish(&message.channel, &message.payload),
+        };
+        self.in_sync.send_message(self, message);
+    }
+
     /// Returns the memory that counts toward this node's limit, in bytes.
     fn used_bytes(&self) -> u64 {
-        holdfast_base_threads::memory::used().saturating_sub(self.engine.uncounted_bytes())
+        holdfast_base_memory::data::total()
     }
 
     /// Returns `false` if the node is considered dead.
@@ -193,6 +206,7 @@ impl Cluster {
                 is_bus_full,
                 replication.engine.waits.notifier(WaitReason::Cluster),
             )),
+            calls: calls::Calls::new(Arc::clone(&plane)),
             plane,
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),

@@ -13,7 +13,7 @@
 //! table        status for CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION STATUS
 //! ```
 //!
-//! The write pause is implemented in the engine's `routing::slot_pause`.
+//! The write pause is implemented in the engine's `write_stop`.
 //!
 //! Must not know: how nodes agree.
 

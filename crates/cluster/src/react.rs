@@ -13,6 +13,7 @@ use holdfast_cluster_state::election::{DataPlaneReport, LAST_RESORT_PRIORITY};
 use holdfast_cluster_state::state::{Dropped, Observed, Route, View};
 use holdfast_cluster_state::{NodeId, SLOTS, SlotSet};
 use holdfast_commands::args::Args;
+use holdfast_engine::Engine;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::execute::{self, Caller};
@@ -93,6 +94,7 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     if let Some(before) = before {
         note_strays(cluster, before, view, &lost);
     }
+    invalidate_leaving_keys(&cluster.engine, view, &lost);
     drop_moved_subscriptions(cluster, view);
     update_role(cluster, before, view);
     // Request the flush only after the role has changed, because cron cancels it on a replica.
@@ -102,6 +104,20 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     redirect_waiters(cluster);
     cluster.engine.waits.wake_all();
     in_sync::watch::refresh(cluster);
+}
+
+/// Invalidates the cached keys that another node may change from now on. Removing a slot's keys would not reach a client that
+/// has cached a missing key.
+fn invalidate_leaving_keys(engine: &Engine, view: &View, lost: &SlotSet) {
+    let mut leaving = lost.clone();
+    for slot in view.state.open_slots.keys() {
+        leaving.insert(*slot);
+    }
+    if !leaving.is_empty() && engine.tracking.is_used() {
+        engine
+            .tracking
+            .forget_where(&engine.clients, |key| leaving.contains(key_slot(key)));
+    }
 }
 
 /// Schedules the keys of the `lost` slots for removal if a migration has moved them. Other keys are kept.

@@ -3,23 +3,18 @@
 //!
 //! Must not know: the syntax of commands.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use holdfast_base_threads::budget::{MemoryBudget, MemoryPool};
 use holdfast_base_threads::{blocking, control};
 use holdfast_cluster_state::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::calls::{CallService, Request};
 use crate::cluster_wide::rights;
 use crate::plane::PlaneError;
 use crate::{Cluster, slot_owner};
 
-/// The first byte of a request. It tells these calls from the others on the bus, and changes with their encoding.
-pub(crate) const CALL_PREFIX: u8 = 0x81;
-/// Memory budget of one response.
-const RESPONSE_BUDGET_BYTES: u64 = 1 << 20;
 /// A node without the rights lease tries to catch up for this long before it answers [`NodeRequest::ApplyUsers`].
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
@@ -37,8 +32,15 @@ pub(crate) enum NodeRequest {
     CheckOpenUser { user: Vec<u8>, password: Option<String> },
 }
 
-/// The revision of the cluster state after the request, or the error reply without its code.
-type Response = Result<u64, String>;
+/// A request, and the revision of the cluster state that the node must apply first.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AtRevision(u64, NodeRequest);
+
+impl Request for AtRevision {
+    const SERVICE: CallService = CallService::Command;
+    /// The revision of the cluster state after the request, or the error reply without its code.
+    type Response = Result<u64, String>;
+}
 
 /// Sends `request` to `node`. After a success, this node has applied the state that resulted from it.
 ///
@@ -50,20 +52,12 @@ pub(crate) async fn send(
     request: NodeRequest,
     timeout: Duration,
 ) -> Result<(), PlaneError> {
-    let unanswered = |why: &dyn std::fmt::Display| PlaneError::Unknown(format!("node {node} {why}"));
-    let calls = cluster
-        .shape
-        .calls
-        .get()
-        .ok_or_else(|| unanswered(&"has no bus"))?;
-    let budget = MemoryBudget {
-        pool: MemoryPool::default(),
-        limit_bytes: RESPONSE_BUDGET_BYTES,
-    };
-    let (message, deadline) = ((cluster.view().state.revision, request), Instant::now() + timeout);
-    let response = calls.call(node, encode(&message), deadline, budget).await;
-    let response: Response = decode(&response.map_err(|error| unanswered(&error))?)
-        .ok_or_else(|| unanswered(&"runs another version of Holdfast"))?;
+    let (message, deadline) = (
+        AtRevision(cluster.view().state.revision, request),
+        Instant::now() + timeout,
+    );
+    let response = cluster.calls.call(node, &message, timeout).await;
+    let response = response.map_err(|error| PlaneError::Unknown(format!("node {node} {error}")))?;
     let revision = response.map_err(|error| PlaneError::Failed(format!("Node {node} replied: {error}")))?;
     // The request has succeeded even if this node is cut off before it learns of the change.
     let _timed_out = tokio::time::timeout_at(deadline.into(), apply_up_to(cluster, revision)).await;
@@ -71,10 +65,10 @@ pub(crate) async fn send(
 }
 
 /// Answers a request from the bus.
-pub(crate) async fn respond(cluster: Weak<Cluster>, message: Vec<u8>) -> Vec<Bytes> {
-    let Some((cluster, (revision, request))) = cluster.upgrade().zip(decode(&message)) else {
-        return Vec::new();
-    };
+pub(crate) async fn respond(
+    cluster: Arc<Cluster>,
+    AtRevision(revision, request): AtRevision,
+) -> Result<u64, String> {
     let is_excused = match request {
         NodeRequest::GiveSlot { .. } | NodeRequest::ApplyState => false,
         NodeRequest::ApplyUsers => {
@@ -87,11 +81,10 @@ pub(crate) async fn respond(cluster: Weak<Cluster>, message: Vec<u8>) -> Vec<Byt
     if !is_excused {
         apply_up_to(&cluster, revision).await;
     }
-    let response: Response = match perform(Arc::clone(&cluster), request).await {
+    match perform(Arc::clone(&cluster), request).await {
         Ok(()) => Ok(cluster.view().state.revision),
         Err(error) => Err(error.to_string().trim_start_matches("ERR ").to_owned()),
-    };
-    vec![encode(&response)]
+    }
 }
 
 async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), PlaneError> {
@@ -114,14 +107,4 @@ async fn apply_up_to(cluster: &Cluster, revision: u64) {
     let has_arrived = || (cluster.view().state.revision >= revision).then_some(());
     cluster.view_changed.until(has_arrived).await;
     cluster.view_owner.applied().await;
-}
-
-fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_extend(message, vec![CALL_PREFIX])
-        .expect("a message has only plain fields")
-        .into()
-}
-
-fn decode<T: serde::de::DeserializeOwned>(message: &[u8]) -> Option<T> {
-    postcard::from_bytes(message.strip_prefix(&[CALL_PREFIX])?).ok()
 }

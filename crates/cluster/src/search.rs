@@ -21,7 +21,6 @@ mod moves;
 use std::sync::Arc;
 
 use holdfast_base_notify::Notifier;
-use holdfast_cluster_consensus::runtime::BusCalls;
 use holdfast_cluster_state::SLOTS;
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
@@ -32,13 +31,13 @@ use holdfast_search::{
 };
 use tokio::sync::Semaphore;
 
-pub(crate) use answer::respond;
 use cache::ViewCache;
 use coverage::KeyHolders;
 use definitions::InstalledDefinitions;
 use messages::SlotCoverage;
 pub use moves::{KeyMove, KeyMoves};
 
+use crate::calls::Calls;
 use crate::plane::ClusterControl;
 use crate::{Cluster, ViewHandle};
 
@@ -57,7 +56,7 @@ pub(crate) struct SearchNode {
     view_changed: Arc<Notifier>,
     view_owner: ViewHandle,
     search: Arc<SearchService>,
-    calls: BusCalls,
+    calls: Arc<Calls>,
     moves: Arc<KeyMoves>,
     installed: InstalledDefinitions,
     /// Serializes this node's changes to the definitions, so that they do not conflict with each other.
@@ -72,7 +71,7 @@ pub(crate) struct SearchNode {
 
 impl SearchNode {
     /// Creates the `SearchNode`, and registers it with the search service, which keeps only a weak reference to it.
-    pub(crate) fn start(search: &Arc<SearchService>, cluster: &Cluster, calls: BusCalls) -> Arc<Self> {
+    pub(crate) fn start(search: &Arc<SearchService>, cluster: &Cluster) -> Arc<Self> {
         let threads = search.engine.rows.io_threads * QUERY_THREADS_PER_WORKER;
         let node = Arc::new(Self {
             engine: Arc::clone(&search.engine),
@@ -81,7 +80,7 @@ impl SearchNode {
             view_changed: Arc::clone(&cluster.view_changed),
             view_owner: cluster.view_owner.clone(),
             search: Arc::clone(search),
-            calls,
+            calls: Arc::clone(&cluster.calls),
             moves: Arc::clone(&cluster.key_moves),
             installed: InstalledDefinitions::default(),
             defining: tokio::sync::Mutex::default(),
@@ -92,6 +91,7 @@ impl SearchNode {
         });
         search.join_cluster(Arc::<Self>::downgrade(&node));
         node.install(&cluster.view());
+        cluster.calls.serve_with_body(&node, Self::answer);
         node
     }
 

@@ -15,11 +15,10 @@ mod status;
 mod survey;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
 
 use holdfast_base_threads::blocking;
-use holdfast_cluster_consensus::runtime::BusCalls;
 use holdfast_cluster_shape::{Health, HealthHistory, Plan, StepAction, predecessors};
 pub use holdfast_cluster_shape::{ShapeChange, ShapeRequest};
 use holdfast_cluster_state::state::{ClusterEntry, Rejected, View, Voting};
@@ -29,7 +28,7 @@ use parking_lot::Mutex;
 pub use driver::reconcile;
 pub use leave::drain_before_exit;
 pub use status::{plan_json, status_json};
-pub(crate) use survey::{CALL_PREFIX, respond};
+pub(crate) use survey::serve;
 
 use crate::Cluster;
 use crate::plane::PlaneError;
@@ -43,8 +42,6 @@ const LASTING_FAILURES: u32 = 5;
 /// This node's part in keeping the shape.
 #[derive(Debug, Default)]
 pub(crate) struct ShapeKeeper {
-    /// Unset in tests without a bus.
-    pub calls: OnceLock<BusCalls>,
     /// Every node keeps this history, so a new leader does not start its waits again.
     history: Mutex<HealthHistory>,
     sizes: sizes::SlotSizes,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{ClusterEntry, NodeGroup, View};
 use holdfast_cluster_state::{NodeId, SlotSet};
-use holdfast_engine::transactions::protocol::Drain;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 
 use crate::plane::{Pending, PlaneError};
 use crate::requests::{self, NodeRequest};
@@ -52,35 +52,37 @@ pub fn database_with_keys(cluster: &Cluster, slot: u16, first_db: u32) -> Option
     (first_db..keyspace.databases()).find(|db| slots::count(&locked, *db, slot) > 0)
 }
 
-/// Waits until no transaction over nodes holds a key of `slots`. The result refuses new holds.
+/// Waits until no transaction over nodes holds a key of the slots that `stop` is for.
 ///
 /// # Errors
 /// Fails if a key is still held after `cluster-transaction-timeout`.
-pub async fn drain(cluster: &Cluster, slots: &SlotSet) -> Result<Option<Drain>, PlaneError> {
-    let engine = &cluster.engine;
-    let mut drain = Drain::begin(engine, slots);
-    let is_drained = match drain.as_mut().filter(|_| engine.transactions.is_used()) {
-        Some(drain) => {
-            tokio::time::timeout(engine.config.cluster_transaction_timeout(), drain.wait()).await == Ok(true)
-        }
-        None => !slots.iter().any(|slot| engine.transactions.has_holds_near(slot)),
-    };
-    let held =
-        || "A transaction over several shards holds a key of the slot. See CLUSTER TRANSACTIONS".to_owned();
-    is_drained
-        .then_some(drain)
-        .ok_or_else(|| PlaneError::Failed(held()))
+pub async fn drain(cluster: &Cluster, stop: &mut WriteStop) -> Result<(), PlaneError> {
+    match stop
+        .drain(cluster.engine.config.cluster_transaction_timeout())
+        .await
+    {
+        true => Ok(()),
+        false => Err(PlaneError::Failed(
+            "A transaction over several shards holds a key of the slot. See CLUSTER TRANSACTIONS".to_owned(),
+        )),
+    }
+}
+
+/// Pauses the writes to `slots`, and waits for the running ones. The caller must hold no locks.
+pub fn pause_writes(cluster: &Cluster, slots: SlotSet) -> WriteStop {
+    let stop = WriteStop::paused(&cluster.engine, StopCause::Handoff(slots));
+    stop.wait_for_writes(&|| false);
+    stop
 }
 
 /// Gives this node's `slot` to `to`, unless it has keys.
 pub(crate) fn give(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()> {
-    let (cluster, moved) = (Arc::clone(cluster), SlotSet::from_iter([slot]));
+    let cluster = Arc::clone(cluster);
     // Stop writes and transactions before checking that the slot is empty. A key that was created after the check
     // would be lost when the slot moves.
-    let keyspace = &cluster.engine.keyspace;
-    let pause = cluster.routing.slot_pause.hold(keyspace, moved.clone());
+    let mut stop = pause_writes(&cluster, SlotSet::from_iter([slot]));
     Box::pin(async move {
-        let (_pause, _drain) = (pause, drain(&cluster, &moved).await?);
+        drain(&cluster, &mut stop).await?;
         let view = cluster.view();
         match owner(&view, slot) {
             // redis-cli sends the command to every node, and some of them have not learned of the change yet.

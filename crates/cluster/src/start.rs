@@ -85,16 +85,8 @@ pub fn start(
     let cluster = attach(replication, Box::new(plane), manual_failover, &mut owner);
     // The bus admits peers only from here on, because `attach` has applied the cluster-wide users.
     security.set_access(BusRules::new(&cluster));
-    let search = cluster
-        .search
-        .get_or_init(|| SearchNode::start(search, &cluster, calls.clone()));
-    let (search, weak) = (Arc::downgrade(search), Arc::downgrade(&cluster));
-    calls.answer_with(Box::new(move |request, deadline| match request.first() {
-        Some(&shape::CALL_PREFIX) => Box::pin(shape::respond(weak.clone(), request)),
-        Some(&requests::CALL_PREFIX) => Box::pin(requests::respond(weak.clone(), request)),
-        _ => Box::pin(crate::search::respond(search.clone(), request, deadline)),
-    }));
-    cluster.shape.calls.get_or_init(|| calls);
+    cluster.search.get_or_init(|| SearchNode::start(search, &cluster));
+    cluster.calls.connect(calls);
     *cluster.conversion.lock() = conversion.map(Arc::new);
     react::set_limits(&cluster);
     form::warn(&cluster);
@@ -121,6 +113,8 @@ pub fn attach(
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");
     cluster.engine.listeners.add(&cluster);
+    shape::serve(&cluster);
+    cluster.calls.serve(&cluster, requests::respond);
     owner.apply_first(&cluster);
     cluster
 }
@@ -159,7 +153,7 @@ impl ClusterHooks for Cluster {
 
 /// Returns the work that the view's owner does between its rounds. That includes maintaining the in-sync set and
 /// reporting the status of this node's data to the control plane.
-fn reconciler(cluster: &Cluster) -> impl FnMut(&Arc<Cluster>) -> Duration + use<> {
+pub(crate) fn reconciler(cluster: &Cluster) -> impl FnMut(&Arc<Cluster>) -> Duration + use<> {
     let mut pace = RoundPace::new(cluster);
     let mut member_key = MemberKey::new(cluster);
     let mut may_connect = false;

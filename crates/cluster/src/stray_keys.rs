@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::SlotSet;
+use holdfast_engine::execute::Removable;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, execute};
 use holdfast_storage::keyspace::{Keyspace, Locked};
@@ -53,10 +54,10 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
     let mine = batch.split_off(other);
     found.keys.append(&mut batch);
     let mut locked = engine.keyspace.lock_for_step(found.shard);
-    let keys: Vec<&[u8]> = mine
+    let keys: Vec<_> = mine
         .iter()
-        .map(|(_, key)| &**key)
-        .filter(|key| !wanted(key_slot(key)))
+        .filter(|(_, key)| !wanted(key_slot(key)))
+        .map(|(_, key)| Removable::in_dropped_slot(key))
         .collect();
     execute::delete_keys(w, db, &keys, &mut locked);
     drop(locked);
@@ -151,7 +152,7 @@ fn flush_slots_of_shard(w: &mut Worker, locked: &mut Locked<'_>, shard: u16, slo
             .map(Box::from)
             .collect();
         for batch in keys.chunks(BATCH_KEYS) {
-            let batch: Vec<&[u8]> = batch.iter().map(|key| &**key).collect();
+            let batch: Vec<_> = batch.iter().map(|key| Removable::in_dropped_slot(key)).collect();
             execute::delete_keys(w, db as u32, &batch, locked);
         }
     }

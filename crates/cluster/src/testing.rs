@@ -1,6 +1,7 @@
 //! An in-memory control plane for tests that need no Raft group. It commits every proposal immediately. Must not know:
 //! clients, commands, replies.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,10 +12,14 @@ use holdfast_cluster_state::state::{
 };
 use holdfast_cluster_state::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
 use holdfast_engine::routing::ControlPlane;
+use holdfast_replication::Replication;
 use parking_lot::Mutex;
 use rand::RngExt;
 
 use crate::plane::{BusLink, ClusterControl, GroupStatus, PeerStatus, Pending, PlaneError};
+use crate::start::{attach, reconciler};
+use crate::view_owner::ViewHandle;
+use crate::{Cluster, ViewOwner};
 
 /// A lease that never expires.
 pub const ENDLESS_LEASE: u64 = u64::MAX;
@@ -23,8 +28,8 @@ pub const ENDLESS_LEASE: u64 = u64::MAX;
 #[derive(Debug)]
 pub struct InMemoryControlPlane {
     view: Arc<ViewCell>,
-    /// Serializes changes so that each builds on the previous one.
-    changing: Mutex<()>,
+    /// The nodes that share this plane's state. The lock serializes changes, so that each builds on the previous one.
+    group: InMemoryGroup,
     /// Number of lease checks that will still succeed, or [`ENDLESS_LEASE`] for no limit.
     lease: Arc<AtomicU64>,
     /// Lets tests simulate a stale view. If the value is n, the next n checks report that this node has not yet applied
@@ -32,12 +37,49 @@ pub struct InMemoryControlPlane {
     pub behind: Arc<AtomicU64>,
 }
 
+/// The control planes of several servers in one process. Each sees an entry as soon as any of them has proposed it.
+#[derive(Clone, Debug, Default)]
+pub struct InMemoryGroup(Arc<Mutex<HashMap<NodeId, Member>>>);
+
+type Member = (Arc<ViewCell>, ViewHandle);
+
+impl InMemoryGroup {
+    /// Starts cluster mode on a server, as the node `me`. It replaces an earlier server with that ID. The group's first server
+    /// starts with the state `first`. `lease` is the number of lease checks that will succeed.
+    ///
+    /// # Errors
+    /// Fails if a thread cannot be started.
+    pub fn start_node(
+        &self,
+        replication: &Arc<Replication>,
+        me: NodeId,
+        first: &ClusterState,
+        lease: Arc<AtomicU64>,
+    ) -> std::io::Result<Arc<Cluster>> {
+        let (mut owner, mut members) = (ViewOwner::default(), self.0.lock());
+        let latest = members.values().next().map(|(cell, _)| cell.get());
+        let plane = InMemoryControlPlane {
+            group: self.clone(),
+            ..InMemoryControlPlane::new(
+                me,
+                latest.as_ref().map_or(first, |view| &view.state).clone(),
+                lease,
+            )
+        };
+        members.insert(me, (Arc::clone(&plane.view), owner.handle()));
+        drop(members);
+        let cluster = attach(replication, Box::new(plane), Arc::default(), &mut owner);
+        owner.spawn(&cluster, reconciler(&cluster))?;
+        Ok(cluster)
+    }
+}
+
 impl InMemoryControlPlane {
     /// Creates the control plane of node `me`. `lease` is the number of lease checks that will succeed.
     pub fn new(me: NodeId, state: ClusterState, lease: Arc<AtomicU64>) -> Self {
         Self {
             view: ViewCell::new(View::new(me, Arc::new(state), SlotSet::new())),
-            changing: Mutex::new(()),
+            group: InMemoryGroup::default(),
             lease,
             behind: Arc::default(),
         }
@@ -50,11 +92,17 @@ impl InMemoryControlPlane {
     }
 
     fn change(&self, entry: &ClusterEntry) -> Result<Applied, PlaneError> {
-        let _one_at_a_time = self.changing.lock();
+        let members = self.group.0.lock();
         let view = self.view.get();
         let mut state = (*view.state).clone();
         let applied = state.apply(state.index + 1, entry)?;
-        if !applied.changes.is_empty() || state.open_slots != view.state.open_slots {
+        if !members.is_empty() {
+            let state = Arc::new(state);
+            for (node, (cell, owner)) in &*members {
+                cell.set(View::new(*node, Arc::clone(&state), SlotSet::new()));
+                owner.wake();
+            }
+        } else if !applied.changes.is_empty() || state.open_slots != view.state.open_slots {
             self.view.set(View::new(view.me, Arc::new(state), SlotSet::new()));
         }
         Ok(applied)

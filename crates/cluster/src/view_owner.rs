@@ -13,7 +13,6 @@ use std::task::Wake;
 use std::time::Duration;
 
 use holdfast_cluster_state::state::View;
-use holdfast_engine::memory;
 use tokio::sync::oneshot;
 
 use crate::{Cluster, react};
@@ -66,7 +65,6 @@ impl ViewOwner {
         let running = move || cluster.upgrade().filter(|it| !it.engine.shutdown.is_cancelled());
         let run = move || {
             while let Some(timeout) = running().map(|cluster| between_rounds(&cluster)) {
-                memory::publish();
                 // Take the requests before reading the view, so that each caller gets the view that it has seen.
                 let first = requests.recv_timeout(timeout).ok();
                 let round: Vec<_> = first.into_iter().chain(requests.try_iter()).collect();

@@ -95,6 +95,8 @@ pub struct Ctx<'a, 'k> {
     pub log: &'a mut Propagation,
     /// Configured size limits.
     pub limits: &'a Limits,
+    /// The port on which the command has arrived.
+    pub port: Port,
     /// The server's search definitions. Only the crate that keeps them reads this field (ADR 0080).
     pub definitions: &'a dyn Any,
     /// Whether the command may block. This is false inside MULTI and scripts, where blocking commands must reply
@@ -106,7 +108,32 @@ pub struct Ctx<'a, 'k> {
     pub memory: OnceCell<Rc<WorkingMemory>>,
 }
 
+/// How a client sees a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Port {
+    /// The node's own port.
+    #[default]
+    Own,
+    /// The standalone port, on which the cluster acts as one server.
+    Standalone {
+        /// SCAN takes a [`crate::SlotCursor`]. This node has all keys from the cursor's slot to this one.
+        last_scanned_slot: u16,
+    },
+}
+
+impl Port {
+    /// The standalone port, for a command that may scan all slots.
+    pub const STANDALONE: Self = Self::Standalone {
+        last_scanned_slot: holdfast_storage::slot::SLOTS - 1,
+    };
+}
+
 impl Ctx<'_, '_> {
+    /// Returns `true` if the handler must reject what would need keys in other slots or databases.
+    pub fn has_cluster_rules(&self) -> bool {
+        self.limits.cluster && self.port == Port::Own
+    }
+
     /// Returns `true` if the client uses RESP3.
     pub fn resp3(&self) -> bool {
         self.reply.proto() == Proto::Resp3
@@ -212,12 +239,10 @@ impl Propagation {
 
     /// Frees the buffer if its capacity exceeds `bytes`. Call this between commands.
     #[inline]
-    /// Returns the bytes that it keeps.
-    pub fn shrink(&mut self, bytes: usize) -> usize {
+    pub fn shrink(&mut self, bytes: usize) {
         if self.rewritten.capacity() > bytes {
             *self = Self::default();
         }
-        self.rewritten.capacity()
     }
 
     /// Resets the state for the next command.

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use holdfast_base_memory::request::Refused;
 use holdfast_storage::data::{WarmError, WrongType};
 
 /// An error reply.
@@ -20,6 +21,12 @@ pub enum CmdError {
     /// The command needs more memory than `Ctx::memory_limit` allows.
     #[error("ERR the command needs more memory than command-memory-limit allows")]
     MemoryLimit,
+    /// The reserve has no room for the request.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The command needs more steps than a fixed limit allows. Holds the error reply.
+    #[error("{0}")]
+    WorkLimit(Box<str>),
     /// Not a 64-bit signed integer.
     #[error("ERR value is not an integer or out of range")]
     NotInteger,
@@ -98,5 +105,16 @@ impl CmdError {
 impl From<WrongType> for CmdError {
     fn from(_: WrongType) -> Self {
         Self::WrongType
+    }
+}
+
+impl CmdError {
+    /// Returns `true` if Redis would have run the command. A transaction or script cannot expect such an error, so it is
+    /// undone (ADR 0086).
+    pub fn is_unknown_to_redis(&self) -> bool {
+        matches!(
+            self,
+            Self::Cold(_) | Self::MemoryLimit | Self::Refused(_) | Self::WorkLimit(_)
+        )
     }
 }

@@ -40,13 +40,10 @@ pub struct Limits {
     pub rdb_dialect: Dialect,
     /// Whether RESTORE skips the checksum (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: bool,
-    /// `cluster-enabled`. If true, handlers reject operations that would need keys in other slots or databases.
+    /// `cluster-enabled`, unless the command is replayed. Handlers use `Ctx::has_cluster_rules`.
     pub cluster: bool,
-    /// `cluster-enabled`, on every port. A value may then link only to keys in its slot, because others can move away.
+    /// `cluster-enabled`. A value may then link only to keys in its slot, because others can move away.
     pub links_need_one_slot: bool,
-    /// `Some` on the standalone port, where SCAN takes a [`crate::SlotCursor`]. This node has all keys from the cursor's
-    /// slot to this one.
-    pub scan_last_slot: Option<u16>,
     /// `module-compatibility`, or `None` for `auto`.
     pub forced_style: Option<ModuleStyle>,
 }
@@ -87,7 +84,7 @@ impl Default for Limits {
             skip_checksum: false,
             cluster: false,
             links_need_one_slot: false,
-            scan_last_slot: None,
+
             forced_style: None,
         }
     }

@@ -8,7 +8,8 @@ mod roles;
 use std::fmt;
 
 pub use roles::{
-    ChannelArgs, DatabaseArgs, Footprint, KeyGrammar, LinkUse, LogRole, SecretArgs, Split, ValueNeed,
+    ChannelArgs, DatabaseArgs, KeyGrammar, LinkUse, LogRole, Merge, Reach, Scope, SecretArgs, Split,
+    ValueNeed,
 };
 
 /// The declaration of a command or subcommand. As in Redis, a subcommand's name has the form `container|sub`.
@@ -28,10 +29,12 @@ pub struct Spec {
     pub key_grammar: KeyGrammar,
     /// Whether cold values must be loaded for the command.
     pub values: ValueNeed,
-    /// What the command may change in a value.
-    pub footprint: Footprint,
     /// How the command runs if its keys are on several nodes.
     pub split: Split,
+    /// The part of the value that the command uses.
+    pub reach: Reach,
+    /// What the command concerns if it has no keys.
+    pub scope: Scope,
     /// Whether the command uses the keys that the values of its keys link to.
     pub links: LinkUse,
     /// The likely index of the first field or member, such as 2 for `HGET key field`. A pipeline prefetches it.
@@ -647,8 +650,9 @@ impl Spec {
         keys: &[],
         key_grammar: KeyGrammar::Specs,
         values: ValueNeed::Always,
-        footprint: Footprint::Whole,
         split: Split::Never,
+        reach: Reach::Whole,
+        scope: Scope::Implied,
         links: LinkUse::Never,
         element: None,
         secrets: SecretArgs::None,

@@ -3,10 +3,11 @@
 //! Must not know: nodes, replies.
 
 use holdfast_resp::{Frame, encode_command, parse_i64};
+use smallvec::SmallVec;
 
 pub use crate::generic::sort::referenced_keys as keys_of_sort_patterns;
 use crate::key_positions::{KeyRef, KeyRefs, copy_target, find_keys};
-use crate::spec::{BeginSearch, DatabaseArgs, Find, Flags, KeyFlags, KeyGrammar, KeySpec, Spec};
+use crate::spec::{BeginSearch, DatabaseArgs, Find, Flags, KeyFlags, KeyGrammar, KeySpec, Reach, Spec};
 
 /// A key that a command uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,20 +18,23 @@ pub struct UsedKey<'a> {
     pub name: &'a [u8],
     /// False if the command only reads the key.
     pub may_change: bool,
+    /// True if the command may remove the key or some of its elements.
+    pub may_remove: bool,
 }
 
 /// Returns the keys of a command that runs in database `db`, of `databases`. If the arguments are malformed, returns the
-/// keys that precede the error.
-pub fn used_keys<'a>(spec: &Spec, frame: &Frame<'a>, db: u32, databases: u32) -> Vec<UsedKey<'a>> {
+/// keys that precede the error. A shard channel is no key.
+pub fn used_keys<'a>(spec: &Spec, frame: &Frame<'a>, db: u32, databases: u32) -> SmallVec<[UsedKey<'a>; 4]> {
     let mut refs = KeyRefs::new();
     let _reported_by_the_handler = find_keys(spec, frame, &mut refs);
     let used = |key: &KeyRef| UsedKey {
         db,
         name: frame.arg(key.index as usize),
         may_change: may_change(spec, key),
+        may_remove: key.flags.has(KeyFlags::DELETE),
     };
     let refs = refs.iter().filter(|key| !key.flags.has(KeyFlags::NOT_KEY));
-    let mut keys: Vec<_> = refs.map(used).collect();
+    let mut keys: SmallVec<[_; 4]> = refs.map(used).collect();
     let named = |index: usize| {
         let number = u32::try_from(parse_i64(frame.get(index)?)?).ok();
         number.filter(|number| *number < databases)
@@ -45,6 +49,21 @@ pub fn used_keys<'a>(spec: &Spec, frame: &Frame<'a>, db: u32, databases: u32) ->
         _ => {}
     }
     keys
+}
+
+/// Returns the names of a command's keys, for a caller that treats all databases alike. See [`used_keys`].
+pub fn key_names<'a>(spec: &Spec, frame: &Frame<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    used_keys(spec, frame, 0, 0).into_iter().map(|key| key.name)
+}
+
+/// Returns the fields or members to which a command is limited, according to its [`Reach`]. Some may be options instead.
+pub fn named_elements<'a>(spec: &Spec, frame: &Frame<'a>) -> Vec<&'a [u8]> {
+    let arguments = 2..frame.len();
+    match spec.reach {
+        Reach::Whole | Reach::Length => Vec::new(),
+        Reach::Elements(step) => arguments.step_by(step.into()).map(|at| frame.arg(at)).collect(),
+        Reach::ScoredMembers => arguments.rev().step_by(2).map(|at| frame.arg(at)).collect(),
+    }
 }
 
 /// Returns `false` if the command only reads this key. XREADGROUP changes keys that it declares as read-only, as in Redis.

@@ -238,6 +238,7 @@ impl Fixture {
             data.on_expired = OnExpired::Ignore;
         }
         let mut ctx = Ctx {
+            port: Default::default(),
             definitions: &(),
             memory: Default::default(),
             data,

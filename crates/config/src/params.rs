@@ -206,7 +206,8 @@ table! {
          successful backup. 0 keeps all.").protected();
     BackupLogBufferLimit, backup_log_buffer_limit: u64 =>
         Directive::new("backup-log-buffer-limit", MEMORY_U64, "134217728",
-        "Bytes of the log that may wait in memory for the backup-destination. Beyond that, the archive gets a gap.");
+        "Bytes of the log that may wait in memory for the backup-destination. Beyond that, or beyond 16 % of the reserve \
+            beside maxmemory, the archive gets a gap.");
     BackupLogInterval, backup_log_interval_s: i64 => Directive::new("backup-log-interval", int(0, 600), "0",
         "Seconds between uploads of the log to the backup-destination, for `holdfast restore --until`. 0 turns them \
          off.");
@@ -411,8 +412,8 @@ table! {
          of slots. `witness` votes without data, and automatic formation gives it none.").identity();
     CommandMemoryLimit, command_memory_limit: usize => Directive::new("command-memory-limit", size(0, SIZE_MAX), "0",
         "Maximum memory that one JSON, array, vector set, filter, sketch or time series command may need, and that one key may \
-         take in search indexes. Also limits the cold values that one command loads. All running commands together take at most twice as much temporary memory. 0 means a \
-         quarter of maxmemory or an eighth of the container's memory, from 16 MiB to 512 MiB.");
+         take in search indexes. Also limits the cold values that one command loads. All running commands together take at most twice as much temporary memory. 0 means \
+        7 % of the reserve beside maxmemory, at most 512 MiB.");
     CommandlogLargeReplyMaxLen, commandlog_large_reply_max_len: usize =>
         Directive::new("commandlog-large-reply-max-len", count(0, LONG_MAX), "128",
         "Maximum large-reply entries in COMMANDLOG.");
@@ -555,8 +556,8 @@ table! {
         .hidden().protected().unsupported("the Lua sandbox is not configurable")
         .alias("lua-enable-deprecated-api");
     LuaMemoryLimit, lua_memory_limit: u64 => Directive::new("lua-memory-limit", bytes(0, SIZE_MAX), "0",
-        "Maximum bytes for running scripts. A script that exceeds it fails. 0 selects a quarter of `maxmemory`, between \
-         64mb and 1gb, but at most an eighth of the memory of the machine or container.");
+        "Maximum bytes for running scripts. A script that exceeds it is undone. 0 means 8 % of the reserve beside maxmemory, \
+         at most 1gb.");
     Masterauth, masterauth: Arc<[u8]> =>
         Directive::new("masterauth", SECRET, "", "Password for authenticating to the primary.")
         .alias("primaryauth");
@@ -570,10 +571,11 @@ table! {
     Maxclients, maxclients: usize =>
         Directive::new("maxclients", count(1, u32::MAX as i64), "10000", "Maximum connected clients.").fallible();
     Maxmemory, maxmemory: u64 => Directive::new("maxmemory", MEMORY_U64, "0",
-        "Memory limit in bytes, above which keys are evicted or writes rejected; 0 means no limit.");
+        "Limit for data in bytes, above which keys are evicted or writes rejected; 0 means no limit. Everything else lives in \
+         a reserve beside it (docs/guide/memory.md).");
     MaxmemoryClients, maxmemory_clients: i64 => Directive::new("maxmemory-clients", MEMORY_OR_PERCENT, "0",
         "Limit for all client buffers together, in bytes or as a percentage of maxmemory. The largest client \
-         is disconnected first; 0 means a quarter of the free memory.");
+         is disconnected first; 0 means 22 % of the reserve beside maxmemory.");
     MaxmemoryEvictionTenacity, maxmemory_eviction_tenacity: u8 =>
         Directive::new("maxmemory-eviction-tenacity", uint8(0, 100), "10",
         "How much latency eviction may add, from 0 (minimal) to 100 (unlimited).");
@@ -666,7 +668,7 @@ table! {
     RenameCommand => Directive::new("rename-command", lines(2, 2), "",
         "Rename a command. An empty name disables it.");
     ReplBacklogSize, repl_backlog_size: usize => Directive::new("repl-backlog-size", size(1, SIZE_MAX), "1048576",
-        "Bytes of past writes kept for replicas that reconnect.");
+        "Bytes of past writes kept for replicas that reconnect. They do not count toward maxmemory.");
     ReplBacklogTtl, repl_backlog_ttl_s: i64 => Directive::new("repl-backlog-ttl", int(0, LONG_MAX), "3600",
         "Seconds without a replica after which the backlog is freed; 0 keeps it.");
     ReplCompression, repl_compression: ReplCompression => Directive::new("repl-compression", choice(), "no",
@@ -690,7 +692,7 @@ table! {
     ReplFullSyncBuffer, repl_full_sync_buffer: u64 => Directive::new("repl-full-sync-buffer", bytes(0, SIZE_MAX), "0",
         "Bytes of log and old values to buffer for replicas during a full sync. Writers are throttled before \
          the limit is reached, and a replica is disconnected at twice the limit; 0 means 64 MB plus 5 % of \
-         used memory.");
+         used memory, but at most 8 % of the reserve beside maxmemory.");
     ReplMptcp => Directive::new("repl-mptcp", BOOL, "no",
         "Connect to the primary over Multipath TCP.").fixed().ignored(NO_MPTCP);
     ReplPingReplicaPeriod, repl_ping_replica_period_s: i64 =>
@@ -773,7 +775,7 @@ table! {
     SearchTotalMemoryLimit, search_total_memory_limit: u64 =>
         Directive::new("search-total-memory-limit", bytes(0, SIZE_MAX), "0",
         "Maximum memory of all queries and cursors, in addition to maxmemory. One query, or one user's cursors, may \
-         take half of what is left. 0 means half of maxmemory or a quarter of the container's memory, at least 32 MiB.");
+         take half of what is left. 0 means 10 % of the reserve beside maxmemory.");
     SentinelMasterName, sentinel_master_name: String => Directive::new("sentinel-master-name", TEXT, "mymaster",
         "Name under which clients of the sentinel port ask for the primary.").check(master_name).fixed();
     SentinelPassword, sentinel_password: Arc<[u8]> => Directive::new("sentinel-password", SECRET, "",
@@ -822,7 +824,8 @@ table! {
         .alias("commandlog-slow-execution-max-len");
     SnapshotBufferLimit, snapshot_buffer_limit: u64 => Directive::new("snapshot-buffer-limit", bytes(0, SIZE_MAX), "0",
         "Maximum bytes of old values kept for a running snapshot. Writers are throttled above half of this \
-         limit; 0 means 40 MB plus 4 % of used memory, or the free memory while the disk is stalled.");
+         limit; 0 means 40 MB plus 4 % of used memory but at most 6 % of the reserve beside maxmemory, or the free memory \
+         while the disk is stalled.");
     SnapshotHoldTimeout, snapshot_hold_timeout: Duration =>
         Directive::new("snapshot-hold-timeout", millis(0, INT_MAX), "2000",
         "Milliseconds a stalled snapshot may block writers before it is aborted; 0 means no limit.");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 /// The Redis version that Holdfast reports by default.
-pub const REDIS_VERSION: &str = "7.4.0";
+pub const REDIS_VERSION: &str = "8.8.0";
 /// The Valkey version that `valkey-server --version` prints.
 const VALKEY_VERSION: &str = "9.1.0";
 /// The abbreviated commit of this build. It is all zeros unless `deploy/build-binary` built the binary.

@@ -15,9 +15,11 @@ use holdfast_storage::keyspace::{HashedKey, Locked};
 use crate::Engine;
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
+use crate::cold::command::queued;
 use crate::registry::CommandEntry;
 use crate::routing::route::Redirect;
 use crate::session::Session;
+use crate::transactions::STILL_HELD;
 use crate::wait::Wait;
 use crate::worker::Worker;
 
@@ -97,6 +99,8 @@ pub enum Denial {
     Error(Cow<'static, str>),
     /// This node does not serve the command's slot now.
     Redirect(Redirect),
+    /// A transaction over nodes has held a key for as long as the command may wait.
+    StillHeld,
     /// The command must wait, and be checked again later.
     Wait(Wait),
 }
@@ -141,6 +145,7 @@ pub fn admit(
         BeforeLock, Client(s, _)                 => checks::bus_capacity(s, w, entry);
         // Check the server's state: memory, disk, role and replicas.
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
+        BeforeLock, Client(..) | Relayed(_)      => checks::kept_names(entry, frame);
         BeforeLock, Client(s, _)                 => checks::server_state(s, entry);
         BeforeLock, Client(s, _)                 => checks::rights_lease(s, w, entry);
         BeforeLock, Relayed(s)                   => checks::rights_lease_to_forward(s, w, entry);
@@ -169,6 +174,10 @@ pub fn admit(
         Locked(_),  Exec(s, queue)               => checks::queue_not_held(s, w, queue);
         Locked(_),  ScriptCall(s, script)        => checks::call_not_held(s, script, w, entry, frame);
         Locked(_),  Blocked(b)                   => checks::waiter_not_held(w, b, frame);
+        // Check that the command overtakes no client that is blocked on several nodes.
+        Locked(_),  Client(s, _)                 => checks::not_promised(s, w, [(entry, *frame)]);
+        Locked(_),  Exec(s, queue)               => checks::not_promised(s, w, queued(queue));
+        Locked(_),  ScriptCall(s, script)        => checks::call_not_promised(s, script, w, entry, frame);
         // Check that no value has to come from disk. A single command does this when it runs.
         Locked(l),  Script(s, _)                 => checks::script_values(s, w, entry, frame, l);
         Locked(l),  Exec(s, queue)               => checks::queue_values(s, w, queue, l);
@@ -194,13 +203,23 @@ pub fn confirm_reply(
     }
 }
 
+impl ScriptState {
+    /// Returns `true` if the script can be undone, and can then run again.
+    pub(crate) fn can_restart(&self, w: &Worker) -> bool {
+        match self.in_exec {
+            true => w.command.is_tentative(),
+            false => !self.wrote || w.command.effects.journal.is_on(),
+        }
+    }
+}
+
 impl Denial {
     /// Returns how the command should wait, or `None` if it should be answered.
     pub fn wait(&self, engine: &Engine) -> Option<Wait> {
         match self {
             Self::Wait(wait) => Some(*wait),
             Self::Redirect(Redirect::Wait) => Some(slots::wait_for_cluster(engine)),
-            Self::Error(_) | Self::Redirect(_) => None,
+            Self::Error(_) | Self::Redirect(_) | Self::StillHeld => None,
         }
     }
 
@@ -209,6 +228,7 @@ impl Denial {
         match self {
             Self::Error(text) => text.into_owned(),
             Self::Redirect(redirect) => redirect.text(),
+            Self::StillHeld => STILL_HELD.to_owned(),
             Self::Wait(_) => Redirect::Wait.text(),
         }
     }

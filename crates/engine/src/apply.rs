@@ -18,6 +18,7 @@ use holdfast_acl::Login;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_resp::{Frame, OwnedFrame, Proto, parse_i64};
+use holdfast_storage::cold::ColdError;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
 use holdfast_storage::user_data;
 
@@ -49,7 +50,7 @@ pub enum ApplyError {
     },
     /// The command needs a value that cannot be read from disk. Unlike other failures, this one is never harmless.
     #[error("a command failed: {0}")]
-    Unreadable(String),
+    Unreadable(ColdError),
     /// A transaction exceeds the size limit.
     #[error("a transaction of more than {MAX_QUEUED_BYTES} bytes")]
     TooLong,
@@ -271,7 +272,6 @@ impl Applier {
         self.w.command.effects.garbage.clear();
         self.react();
         self.w.end_batch();
-        memory::publish();
         memory::purge();
     }
 
@@ -513,7 +513,7 @@ impl Applier {
             let _never_waits =
                 execute::run_locked(&mut self.w, &caller, entry, handler, Args::new(&frame), locked);
             match self.check_reply(entry) {
-                Err(ApplyError::Unreadable(text)) if self.should_retry(&text) => {}
+                Err(ApplyError::Unreadable(error)) if self.should_retry(error) => {}
                 result => return result,
             }
         }
@@ -556,14 +556,14 @@ impl Applier {
 
     /// Clears the reply buffer. Returns an error if the command replied with one.
     fn check_reply(&mut self, entry: &CommandEntry) -> Result<(), ApplyError> {
-        let reply = self.w.reply.as_bytes();
+        let (reply, cold_error) = (self.w.reply.as_bytes(), self.w.command.cold_error.take());
         let result = match reply.first() {
             Some(b'-' | b'!') => {
                 let text = reply.split(|b| *b == b'\r').next().unwrap_or_default();
                 let text = String::from_utf8_lossy(&text[1..]);
-                Err(match text.starts_with("IOERR") {
-                    true => ApplyError::Unreadable(text.into_owned()),
-                    false => failed(entry.spec.name, &user_data::redact(text)),
+                Err(match cold_error {
+                    Some(error) => ApplyError::Unreadable(error),
+                    None => failed(entry.spec.name, &user_data::redact(text)),
                 })
             }
             Some(_) | None => Ok(()),
@@ -598,7 +598,7 @@ impl Applier {
             // The blocked commands come from clients, not from the log. Reset `source` to its default while they run.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);
-            self.w.source = source;
+            (self.w.source, self.w.command.cold_error) = (source, None);
         }
     }
 }

@@ -9,8 +9,11 @@
 mod acknowledged;
 mod alarms;
 pub mod probe;
+mod promises;
 mod serve;
 mod wake;
+
+pub use promises::MAX_PROMISE_MS;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -81,6 +84,7 @@ pub struct Blocking {
     clients: AtomicUsize,
     tickets: AtomicU64,
     alarms: Alarms,
+    pub(crate) promises: promises::Promises,
 }
 
 impl Blocking {

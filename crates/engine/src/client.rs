@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 
 use futures_util::task::AtomicWaker;
 use holdfast_acl::{Account, PasswordHash};
+use holdfast_base_memory::reserve;
 use holdfast_base_notify::Notifier;
 use holdfast_storage::keyspace::WatchFlag;
 use parking_lot::{Mutex, RwLock};
@@ -157,6 +158,8 @@ impl Names {
 pub struct Client {
     /// Client id, never reused.
     pub id: u64,
+    /// The id in CLIENT LIST. It differs from `id` for a guest whose client is connected to the same node.
+    pub listed_id: u64,
     /// Peer `ip:port`, or `path:0` for a unix socket.
     pub addr: String,
     /// Local `ip:port`.
@@ -191,6 +194,8 @@ pub struct Client {
     pub interest_mem: AtomicUsize,
     /// Memory of forwarded requests and their replies, in bytes.
     pub relay_mem: AtomicUsize,
+    /// Number of its Pub/Sub messages that are on their way to the node that publishes them.
+    pub unconfirmed_messages: AtomicU32,
     /// Memory use as last counted by [`crate::client_memory`], in bytes.
     pub counted_memory: AtomicUsize,
     /// Id of the client that receives this client's invalidations, or 0 if they are not redirected.
@@ -239,14 +244,20 @@ struct Mailbox {
     tells_of_writes: bool,
 }
 
+/// A message of this size is delivered only if the reserve has room. Otherwise its recipient is disconnected.
+const MIN_MEASURED_MAIL_BYTES: usize = 4 << 10;
+
 const END_KILL: u32 = 1;
 const END_OVERFLOW: u32 = 2;
+
+const END_MEMORY: u32 = 1 << 7;
 
 impl Client {
     /// Creates the state that a new connection shares with other threads. `steady_ms` is the current monotonic time.
     pub fn new(id: u64, addr: String, laddr: String, fd: i32, steady_ms: i64, unix: bool) -> Self {
         Self {
             id,
+            listed_id: id,
             addr,
             laddr,
             fd,
@@ -267,6 +278,7 @@ impl Client {
             shard_channels: AtomicUsize::new(0),
             interest_mem: AtomicUsize::new(0),
             relay_mem: AtomicUsize::new(0),
+            unconfirmed_messages: AtomicU32::new(0),
             counted_memory: AtomicUsize::new(0),
             redirect: AtomicU64::new(0),
             multi: AtomicI64::new(-1),
@@ -469,6 +481,14 @@ impl Client {
         if self.has_flag(flag::REPLICA) {
             return false;
         }
+        // Each recipient gets a copy, and the limit of all clients together is checked only later.
+        if message == Message::Push
+            && bytes.len() >= MIN_MEASURED_MAIL_BYTES
+            && reserve::room() < 4 * bytes.len() as u64
+        {
+            self.end(END_MEMORY);
+            return false;
+        }
         let mut mail = self.mail.lock();
         if mail.bytes.len() + bytes.len() + self.output.load(Ordering::Relaxed)
             > self.mail_limit.load(Ordering::Relaxed)
@@ -552,6 +572,23 @@ impl Client {
     /// Asks the connection to close.
     pub fn kill(&self) {
         self.end(END_KILL);
+    }
+
+    /// Like [`Self::kill`], because all clients together need more than their share of the reserve.
+    pub(crate) fn kill_for_memory(&self) {
+        self.end(END_MEMORY);
+    }
+
+    /// Returns `true` while the client must get no replies, because a later message could overtake one that it has published.
+    /// Its waker is woken when that ends.
+    #[inline]
+    pub fn is_publishing(&self) -> bool {
+        self.unconfirmed_messages.load(Ordering::Acquire) > 0
+    }
+
+    /// Returns `true` after [`Self::kill_for_memory`].
+    pub fn is_killed_for_memory(&self) -> bool {
+        self.end.load(Ordering::Acquire) & END_MEMORY != 0
     }
 
     fn end(&self, why: u32) {

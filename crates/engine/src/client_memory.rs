@@ -10,13 +10,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 
-use holdfast_resp::ReplyPool;
 use parking_lot::Mutex;
 
 use crate::client::{Client, ClientClass, Clients, flag};
 
-/// The automatic limit is at most `maxmemory` or this many bytes, whichever is higher.
-const AUTOMATIC_LIMIT_CAP_BYTES: u64 = 1 << 30;
 /// The automatic limit counts each client's buffers in multiples of this many bytes.
 const COUNTING_UNIT_BYTES: usize = 1 << 10;
 /// When all clients together have more than this many bytes of unsent output, each client is limited to a small buffer.
@@ -31,8 +28,6 @@ pub struct ClientMemory {
     limit: AtomicUsize,
     /// The limit that applies if none is configured, in bytes.
     automatic_limit: AtomicUsize,
-    /// Limits the replies that workers are still building.
-    pub replies: Arc<ReplyPool>,
     /// Briefly negative if two threads count one client at the same time.
     total: AtomicIsize,
     /// The unsent output of all clients, in bytes, as a periodic job last counted it.
@@ -52,17 +47,16 @@ impl ClientMemory {
         self.limit.store(bytes as usize, Ordering::Relaxed);
     }
 
-    /// Sets the automatic limit to a quarter of the free memory. Replies that are being built may take another quarter,
-    /// and a buffer that grows briefly exists twice. `process_limit` is the memory of the machine or the cgroup, and
-    /// `used` excludes client buffers. All arguments are in bytes.
-    pub fn set_automatic_limit(&self, process_limit: u64, used: u64, maxmemory: u64) {
-        let mut bytes = (process_limit.saturating_sub(used) / 4).max(process_limit / 16);
-        if maxmemory > 0 {
-            bytes = bytes.min(maxmemory.max(AUTOMATIC_LIMIT_CAP_BYTES));
-        }
+    /// Returns the configured limit in bytes, or 0 if there is none.
+    pub fn configured_limit(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// Sets the automatic limit to the clients' `share` of the reserve. It is lower if others have left little `room` there,
+    /// because a buffer that grows briefly exists twice. Both arguments are in bytes.
+    pub fn set_automatic_limit(&self, share: u64, room: u64) {
+        let bytes = (room.saturating_add(self.total() as u64) / 2).clamp(share / 4, share);
         self.automatic_limit.store(bytes as usize, Ordering::Relaxed);
-        self.replies
-            .set_limit(self.limit.load(Ordering::Relaxed).max(bytes as usize));
     }
 
     /// Returns `true` if a limit is configured.
@@ -175,13 +169,16 @@ impl ClientMemory {
                 client = client.id,
                 addr = client.addr,
                 bytes,
-                "Evicting a client: total client memory exceeds maxmemory-clients, or a quarter of the free memory if \
-                 that is not set"
+                "Evicting a client: total client memory exceeds maxmemory-clients, or their share of the memory beside \
+                 maxmemory if that is not set"
             );
             // Increment the counter before killing the client, so that the statistic is up to date by the time the
             // disconnect is visible.
             self.evicted.fetch_add(1, Ordering::Relaxed);
-            client.kill();
+            match self.is_limited() {
+                true => client.kill(),
+                false => client.kill_for_memory(),
+            }
             self.forget(&client);
         }
     }
@@ -252,12 +249,12 @@ mod tests {
     fn the_automatic_limit_follows_the_free_memory() {
         let (clients, memory) = (Clients::default(), ClientMemory::default());
         let [tiny, small, large] = [100, 10 << 20, 60 << 20].map(|bytes| client(&clients, bytes));
-        memory.set_automatic_limit(400 << 20, 100 << 20, 0);
+        memory.set_automatic_limit(75 << 20, 300 << 20);
         for client in [&tiny, &small, &large] {
             memory.note(&clients, client);
         }
         assert_eq!(memory.total(), 70 << 20);
-        memory.set_automatic_limit(400 << 20, 300 << 20, 0);
+        memory.set_automatic_limit(75 << 20, 0);
         memory.note_all(&clients);
         assert!(large.is_killed() && !small.is_killed());
         // Neither a protected client nor a forgotten one makes others leave.

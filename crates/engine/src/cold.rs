@@ -10,14 +10,15 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use holdfast_base_memory::data;
 use holdfast_config::{Config, Param};
 use holdfast_storage::cold::ColdValue;
 use holdfast_storage::value::{Value, ValueMut, ValueRef};
 use holdfast_tier::{Conditions, Cooler, Directory, Tier, TierSettings};
 use parking_lot::{Condvar, Mutex};
 
+use crate::Engine;
 use crate::wait::WaitReason;
-use crate::{Engine, memory};
 
 /// The directives that [`configure`] reads, and those that give the `cooler` thread new work.
 pub(crate) const DIRECTIVES: &[Param] = &[
@@ -42,6 +43,10 @@ pub struct ColdValues {
     /// The time for which memory was full while values moved to disk, in µs.
     pub throttled_us: AtomicU64,
     can_make_room: AtomicBool,
+    /// See [`Cooler::is_exhausted`].
+    is_exhausted: AtomicBool,
+    /// True if a load has passed its RDB data, and replays commands.
+    pub(crate) is_replaying: AtomicBool,
     cooler: OnceLock<Thread>,
     /// Wakes the threads that apply a log, at the same events as [`WaitReason::Cooling`].
     has_room: (Mutex<()>, Condvar),
@@ -55,6 +60,16 @@ impl ColdValues {
         self.can_make_room.load(Relaxed)
     }
 
+    /// Makes writers wait for the `cooler` thread again if a full disk has enough garbage. Returns `true` if so.
+    pub(crate) fn resume_if_reclaimable(&self) -> bool {
+        let resumes = !self.is_exhausted.load(Relaxed) && self.tier.is_reclaimable();
+        if resumes {
+            self.can_make_room.store(true, Relaxed);
+            self.wake_cooler();
+        }
+        resumes
+    }
+
     /// Makes the `cooler` thread look for work now.
     pub(crate) fn wake_cooler(&self) {
         self.cooler.get().inspect(|thread| thread.unpark());
@@ -62,8 +77,18 @@ impl ColdValues {
 
     /// Blocks until there may be room, but at most for `timeout`.
     pub(crate) fn wait_for_room(&self, timeout: Duration) {
-        memory::publish();
         self.has_room.1.wait_for(&mut self.has_room.0.lock(), timeout);
+    }
+}
+
+impl Engine {
+    /// Returns `true` if evicting a key whose value is on disk would not help: memory is short, and its place on disk
+    /// could not be used for another value.
+    pub(crate) fn eviction_spares_disk(&self) -> bool {
+        let cold = &self.cold;
+        cold.tier.has_disk()
+            && !cold.is_exhausted.load(Relaxed)
+            && (!cold.tier.needs_garbage() || self.snapshot.lock().is_some())
     }
 }
 
@@ -92,7 +117,7 @@ pub fn start(engine: &Arc<Engine>) -> Result<(), String> {
             .map_err(|error| format!("Cannot use {} as tier-dir: {error}", path.display()))?;
         cold.can_make_room.store(true, Relaxed);
     }
-    if config.cool_after_every_command() {
+    if config.cool_after_every_command() || config.value_compression() {
         engine.keyspace.allow_cold_values();
     }
     configure(engine);
@@ -119,14 +144,13 @@ pub(crate) fn configure(engine: &Engine) {
 fn run(engine: &Engine) {
     let (cold, config, mut cooler) = (&engine.cold, &engine.config, Cooler::default());
     loop {
-        memory::publish();
         let conditions = Conditions {
-            used_bytes: engine.counted_bytes(),
+            used_bytes: data::total(),
             limit_bytes: engine.memory_limit(),
             pack_after: config
                 .value_compression()
                 .then(|| config.value_compression_idle()),
-            is_loading: engine.is_loading(),
+            is_loading: engine.is_loading() && !cold.is_replaying.load(Relaxed),
             access: engine.access_policy(),
             now_ms: engine.now_ms(),
         };
@@ -134,8 +158,8 @@ fn run(engine: &Engine) {
         let pause = cooler.step(&cold.tier, &engine.keyspace, &conditions);
         let can_make_room = cooler.can_make_room(&cold.tier);
         cold.can_make_room.store(can_make_room, Relaxed);
+        cold.is_exhausted.store(cooler.is_exhausted(), Relaxed);
         cold.pinned_bytes.store(cooler.pinned_bytes(), Relaxed);
-        memory::publish();
         if is_full && can_make_room {
             cold.throttled_us
                 .fetch_add(began.elapsed().as_micros() as u64, Relaxed);
@@ -164,6 +188,7 @@ impl LoadCooler {
         let is_enabled = is_enabled(&engine.config) || engine.config.cool_after_every_command();
         is_enabled.then(|| {
             engine.keyspace.allow_cold_values();
+            engine.cold.is_replaying.store(false, Relaxed);
             Self {
                 engine: Arc::clone(engine),
                 unmeasured_bytes: LOAD_CHECK_BYTES,
@@ -195,7 +220,6 @@ impl LoadCooler {
         }
         self.unmeasured_bytes += key.len() + value.estimated_bytes();
         if self.unmeasured_bytes >= LOAD_CHECK_BYTES {
-            memory::publish();
             (self.unmeasured_bytes, self.is_cooling) = (0, engine.is_over(engine.memory_limit() / 2));
         }
         let max_bytes = self

@@ -68,6 +68,8 @@ impl DefragStats {
 pub struct DefragJob {
     running: Option<RunningPass>,
     retry_at: Option<Instant>,
+    /// True if the running pass has been urgent, so that it runs to its end.
+    was_urgent: bool,
 }
 
 #[derive(Debug)]
@@ -83,16 +85,24 @@ struct RunningPass {
 
 impl DefragJob {
     /// Does one step of defragmentation: starts, continues or ends a pass over the keyspace. `pause` is how long the
-    /// caller sleeps between two calls.
-    pub fn tick(&mut self, keyspace: &Keyspace, config: &Config, stats: &DefragStats, pause: Duration) {
+    /// caller sleeps between two calls. If `is_urgent`, the process is near its limit, and `activedefrag` does not matter.
+    pub fn tick(
+        &mut self,
+        keyspace: &Keyspace,
+        config: &Config,
+        stats: &DefragStats,
+        pause: Duration,
+        is_urgent: bool,
+    ) {
+        self.was_urgent = is_urgent || (self.was_urgent && self.running.is_some());
         // Values that go cold leave holes, so the resident set would not fall without this.
-        if !config.activedefrag() && !cold::is_enabled(config) {
+        if !config.activedefrag() && !cold::is_enabled(config) && !self.was_urgent {
             return self.stop(stats, None);
         }
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
-        let percent = excess_fragmentation_percent(config);
+        let percent = excess_fragmentation_percent(config, is_urgent);
         if self.running.is_none() && percent.is_some() {
             self.running = DefragPass::new().map(|pass| RunningPass {
                 pass,
@@ -154,11 +164,11 @@ impl RunningPass {
 
 /// Returns the fragmentation: the unused space in the allocator's slabs, as a percentage of the allocated bytes.
 /// Returns `None` if the unused space is below the configured minimum, either in bytes or in percent.
-fn excess_fragmentation_percent(config: &Config) -> Option<i64> {
+fn excess_fragmentation_percent(config: &Config, is_urgent: bool) -> Option<i64> {
     let figures = memory::figures();
     let wasted = figures.active.saturating_sub(figures.allocated);
     let percent = (wasted * 100).checked_div(figures.allocated)? as i64;
-    let ignored = match cold::is_enabled(config) {
+    let ignored = match cold::is_enabled(config) || is_urgent {
         true => config
             .active_defrag_ignore_bytes()
             .min(MAX_IGNORED_WITH_COLD_BYTES),

@@ -14,9 +14,10 @@ mod notify;
 mod output;
 mod pause;
 mod refusals;
+mod reserve;
 mod settings;
 
-pub use pause::{PauseMode, WritePause};
+pub use pause::PauseMode;
 pub use refusals::{DATA_LOST, READONLY, RESTORE_MARKER, STALE, WaitingWrites};
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -60,6 +61,7 @@ use crate::throttle::Throttle;
 use crate::tracking::Tracking;
 use crate::transactions::Transactions;
 use crate::wait::{WaitReason, Waits};
+use crate::write_stop::WriteStops;
 
 /// The version of Holdfast.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -136,7 +138,11 @@ pub struct Engine {
     pub tls: Tls,
     refusals: Refusals,
     pauses: Pauses,
+    /// The failovers, migrations, backups and shutdowns that have stopped writes.
+    pub write_stops: WriteStops,
     eviction_low: Mutex<Option<EvictionLow>>,
+    /// See [`Engine::defend_reserve`]. On the monotonic clock.
+    short_of_pages_until_ms: std::sync::atomic::AtomicI64,
 }
 
 // A derived implementation would format the whole server, and each crate with a trait object would compile it again.
@@ -219,7 +225,9 @@ impl Engine {
             tls: Tls::default(),
             refusals: Refusals::default(),
             pauses: Pauses::default(),
+            write_stops: WriteStops::default(),
             eviction_low: Mutex::default(),
+            short_of_pages_until_ms: Default::default(),
             config,
         };
         (Arc::new(engine), garbage)

@@ -4,32 +4,37 @@
 //! client.
 
 mod change;
+pub(crate) mod handler;
 pub mod record;
+mod removal;
+pub mod undo;
 
 pub use change::{Change, ChangeKind, report_changes_now};
+pub use removal::{
+    ChunkState, Eviction, Removable, delete_keys, evict, expire, expire_chunk, expire_fields, may_expire,
+};
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use holdfast_base_memory::data::Provisional;
 use holdfast_commands::args::Args;
-use holdfast_commands::ctx::{CmdResult, Ctx, Handler, KeyWait, Outcome};
+use holdfast_commands::ctx::{CmdResult, Handler, KeyWait, Outcome};
 use holdfast_commands::error::CmdError;
-use holdfast_commands::key_positions::{KeyRefs, find_keys};
-use holdfast_commands::spec::{Flags, KeyFlags};
+use holdfast_commands::spec::Flags;
+use holdfast_commands::split::key_names;
 use holdfast_replication_log::LogRecord;
-use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
+use holdfast_resp::{Frame, ReplyMark, encode_command};
 use holdfast_storage::cold::ColdRead;
 use holdfast_storage::data::{Data, OnExpired, WarmError};
 use holdfast_storage::effects::RemovalCause;
-use holdfast_storage::evict::{EvictionRules, NoVictim};
-use holdfast_storage::keyspace::{HashedKey, KeyHash, Locked};
+use holdfast_storage::keyspace::{HashedKey, Locked};
 use smallvec::SmallVec;
 
+use self::handler::HandlerCall;
 use self::record::CommandEnd;
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::changes::ReportPoint;
 use crate::crash::{self, PanicPhase};
-use crate::observe::latency::LatencyEvent;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::worker::{Source, Transaction, Worker};
 use crate::{blocking, cold, receipts};
@@ -77,6 +82,7 @@ pub fn run_locked(
         failed: false,
     };
     w.command.propagation.clear();
+    w.command.propagation.is_only_effect = w.command.context().is_only_effect;
     if w.engine.log.is_skipping() {
         w.command.propagation.disable();
     }
@@ -88,7 +94,7 @@ pub fn run_locked(
     if is_write && let (KeyPlan::One(_), &[HashedKey { hash, .. }]) = (entry.keys, caller.known) {
         let shard = w.engine.keyspace.shard_of(hash.slot);
         if locked.shard(shard).dbs[caller.db as usize].has_expired_in_bucket(hash, w.now_ms) {
-            expire_in_bucket(w, caller.db, hash, locked);
+            removal::expire_in_bucket(w, caller.db, hash, locked);
         }
     }
     let kind = if is_write {
@@ -98,34 +104,43 @@ pub fn run_locked(
     };
     let change = Change::begin(w, kind);
     let on_expired = expired_key_policy(w, is_write);
-    let mut data = Data::new(locked, caller.db, w.now_ms, &mut w.command.effects, &mut w.rng);
-    data.access = w.settings.access;
-    data.access.no_touch = caller.no_touch;
-    data.on_expired = on_expired;
-    data.is_write = is_write;
-    data.cache_hashes(caller.known);
-    let mut ctx = Ctx {
-        data,
-        reply: &mut w.reply,
-        log: &mut w.command.propagation,
-        limits: &w.settings.limits,
-        definitions: &w.engine.definitions,
-        may_block: caller.may_block,
-        in_script: w.meter.in_script,
-        memory: Default::default(),
-    };
+    let is_refusable = w.source == Source::Clients && !w.command.context().imports_slots;
+    let has_own_journal =
+        entry.hands_out_data && is_refusable && undo::begin_if_reply_may_fail(w, locked, caller.db);
+    let was_truncated = w.reply.is_truncated();
     let may_be_cold = w.engine.keyspace.may_have_cold_values();
-    let result = match may_be_cold {
-        false => handler(&mut ctx, args),
-        true => cold::command::run_warm(&w.engine, &mut ctx, caller, entry, handler, args),
+    // The values that the command loads may go cold again.
+    let loaded = may_be_cold.then(Provisional::begin);
+    let call = HandlerCall {
+        caller,
+        entry,
+        handler,
+        args,
+        on_expired,
+        is_refusable,
+        may_be_cold,
     };
-    drop(ctx.memory);
+    let mut result = call.run(w, locked, None);
+    if let Some(refused) = w.reply.refusal()
+        && !was_truncated
+        && w.command.transaction.is_none()
+    {
+        result = Ok(Err(undo::refuse_reply(w, locked, mark, refused)));
+    }
+    if has_own_journal {
+        w.command.effects.keep_changes();
+    }
     let wait = match result {
-        Ok(Outcome::Done) => None,
-        unusual => block_or_fail(w, unusual, mark, &mut ended),
+        Ok(Ok(Outcome::Done)) => None,
+        unusual => block_or_fail(
+            w,
+            unusual.unwrap_or_else(|refused| Err(refused.into())),
+            mark,
+            &mut ended,
+        ),
     };
     change.commit_command(w, locked, caller.db, args);
-    if may_be_cold {
+    if let Some(_until_settled) = loaded {
         cold::command::settle(w, caller.db, entry, &args.frame(), locked);
         if let Some(Suspension::Disk(_)) = wait.as_deref() {
             return wait;
@@ -176,11 +191,17 @@ fn block_or_fail(
             ))))
         }
         Err(error) => {
-            if let (CmdError::Cold(error), Some(transaction)) = (&error, &mut w.command.transaction) {
-                transaction.load_error = Some(*error);
+            match error {
+                CmdError::Refused(_) if !w.reply.is_truncated() => w.reply.abandon(mark),
+                _ => w.reply.truncate_to(mark),
             }
-            w.reply.truncate_to(mark);
+            if let CmdError::Cold(WarmError::Failed(cause)) = error {
+                w.command.cold_error = Some(cause);
+            }
             let text = error.to_string();
+            if error.is_unknown_to_redis() {
+                w.command.fail_transaction(&text);
+            }
             w.reply.error(&text);
             w.count_error(text.as_bytes());
             ended.failed = true;
@@ -194,15 +215,7 @@ fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &
     // Send pending invalidations first, and only then track the keys that this command read. Otherwise an older change
     // would invalidate the up-to-date value that the client has just read.
     change::notify_listeners(w, locked, w.command.issuer.client_id, ReportPoint::TrackedRead);
-    let mut keys = KeyRefs::new();
-    // Ignore malformed arguments, because the client has already been given an error reply. Track the keys that were
-    // found, as Redis does.
-    let _malformed = find_keys(entry.spec, frame, &mut keys);
-    let keys = keys
-        .iter()
-        .filter(|key| !key.flags.has(KeyFlags::NOT_KEY))
-        .map(|key| frame.arg(key.index as usize));
-    track_keys(w, keys);
+    track_keys(w, key_names(entry.spec, frame));
 }
 
 /// Records that the current client has read these keys, if the client has tracking enabled. The keys must still be
@@ -314,17 +327,6 @@ fn log_removals(w: &mut Worker) {
     w.command.effects.removals.clear();
 }
 
-/// Deletes keys on behalf of a server command and propagates a single DEL. Their shards must be locked.
-pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<'_>) {
-    let change = Change::begin(w, ChangeKind::Write);
-    let mut data = w.data(locked, db);
-    let gone = keys.iter().copied().filter(|key| data.delete(key));
-    let command = OwnedFrame::from_args([&b"DEL"[..]].into_iter().chain(gone).collect::<Vec<_>>());
-    let frame = command.frame().expect("the command has a name");
-    w.command.propagation.clear();
-    change.commit_command(w, locked, db, Args::new(&frame));
-}
-
 /// Returns the data of a database for a server command that only reads it. Expired keys are treated as in any other
 /// read, but are not deleted during a load. The caller must be inside a [`Change`].
 pub fn data_to_read<'a, 'k>(w: &'a mut Worker, locked: &'a mut Locked<'k>, db: u32) -> Data<'a, 'k> {
@@ -384,6 +386,7 @@ pub fn split_transaction(w: &mut Worker, locked: &Locked<'_>) {
 /// Ends the running transaction, if any, and writes it to the log as one MULTI block.
 fn log_transaction(w: &mut Worker) {
     let transaction = w.command.transaction.take();
+    w.command.effects.keep_changes();
     if let Some(transaction) = transaction.filter(|transaction| !transaction.is_void) {
         append_transaction(w, &transaction.commands, transaction.count);
         transaction.after_logging.into_iter().for_each(|action| action(w));
@@ -469,168 +472,6 @@ fn publish_and_free(w: &mut Worker) {
     }
 }
 
-/// When the memory of an evicted key is freed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Freed {
-    /// The calling thread has freed it.
-    Now,
-    /// The `reclaim` thread will free it.
-    Later,
-    /// The key stays, because a transaction over nodes holds it.
-    Never,
-}
-
-/// Evicts the key that the policy chooses. The caller must hold no locks.
-///
-/// # Errors
-/// Fails if no key was chosen, or on a replica that ignores `maxmemory`.
-pub fn evict(w: &mut Worker) -> Result<Freed, NoVictim> {
-    let engine = w.engine_handle();
-    let rules = EvictionRules {
-        policy: w.settings.policy,
-        samples: engine.config.maxmemory_samples(),
-        lfu_decay_minutes: w.settings.access.lfu_decay_minutes,
-        now_ms: w.steady_ms,
-    };
-    let (mut locked, victim) = w.evictor.choose(&engine.keyspace, rules, &mut w.rng)?;
-    // Check the role under the shard lock, where it cannot change. The server may have just become a replica, and a
-    // replica would not log the eviction.
-    if engine.ignores_maxmemory() {
-        return Err(NoVictim::TryLater);
-    }
-    if engine.transactions.is_held(victim.key(&locked)) {
-        return Ok(Freed::Never);
-    }
-    let began = engine.observe.begin_event(&engine.config);
-    let change = Change::begin(w, ChangeKind::Cleanup);
-    w.data(&mut locked, 0).evict(victim);
-    change.commit(w, &mut locked);
-    drop(locked);
-    let freed = if !w.command.effects.garbage.is_empty() && engine.config.lazyfree_lazy_eviction() {
-        Freed::Later
-    } else {
-        w.command.effects.garbage.clear();
-        Freed::Now
-    };
-    react(w);
-    engine
-        .observe
-        .end_event(LatencyEvent::EvictionDel, began, w.now_ms);
-    Ok(freed)
-}
-
-/// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, during a load, or while
-/// clients are paused.
-pub fn may_expire(w: &Worker) -> bool {
-    !w.settings.import_mode && !w.engine.role.is_replica() && !w.engine.is_frozen_at(w.steady_ms)
-}
-
-/// Removes a key if it has expired, unless clients are paused. The caller must hold no locks.
-pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
-    if !may_expire(w) || w.engine.keyspace.hidden.has(key) {
-        return;
-    }
-    let began = w.engine.observe.begin_event(&w.engine.config);
-    remove_one(w, db, key, |data, key| {
-        data.expire_if_due(key);
-        true
-    });
-    w.engine
-        .observe
-        .end_event(LatencyEvent::ExpireDel, began, w.now_ms);
-}
-
-/// Removes up to [`EXPIRE_BATCH`] expired keys from one chunk of a shard's hash table. The caller must hold no locks.
-pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
-    let engine = w.engine_handle();
-    let mut locked = engine.keyspace.lock_for_step(shard);
-    // Call `may_expire` while the shard is locked. A role change needs all shard locks, so the server cannot become a
-    // replica between this check and the removal of the keys.
-    if !may_expire(w) {
-        return ChunkState::Missing;
-    }
-    let table = &mut locked.shard(shard).dbs[db as usize].table;
-    if chunk >= table.chunk_count() {
-        return ChunkState::Missing;
-    }
-    let mut due = Vec::new();
-    let complete = table.expired_in_chunk(chunk, w.now_ms, EXPIRE_BATCH, &mut due);
-    due.retain(|key| !engine.keyspace.hidden.has(key) && !engine.transactions.is_held(key));
-    let removes = !due.is_empty();
-    if removes {
-        let began = engine.observe.begin_event(&engine.config);
-        let change = Change::begin(w, ChangeKind::Cleanup);
-        let mut data = w.data(&mut locked, db);
-        due.iter().for_each(|key| data.expire_if_due(key));
-        change.finish(w, locked);
-        engine.observe.end_event(LatencyEvent::ExpireDel, began, w.now_ms);
-    }
-    if complete || !removes {
-        ChunkState::Clean
-    } else {
-        ChunkState::HasMore
-    }
-}
-
-/// Maximum number of keys that [`expire_chunk`] removes while holding the shard's lock.
-const EXPIRE_BATCH: usize = 64;
-
-/// The result of [`expire_chunk`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChunkState {
-    /// The chunk was not scanned, because there is no such chunk or because the server must not expire keys right now.
-    Missing,
-    /// The chunk has no more expired keys that can be removed.
-    Clean,
-    /// There are more expired keys.
-    HasMore,
-}
-
-/// Removes expired keys from the hash table bucket that a command is about to write to. This lets expiry keep up with
-/// clients that create many short-lived keys. The command has already locked the shard.
-#[cold]
-fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
-    // Do not expire unrelated keys during a transaction, because the transaction must log only its own changes.
-    if w.source != Source::Clients
-        || w.command.imports_slots
-        || w.command.transaction.is_some()
-        || !w.engine.debug.active_expire.load(Ordering::Relaxed)
-        || !may_expire(w)
-        || w.engine.transactions.has_holds_near(hash.slot)
-    {
-        return;
-    }
-    let change = Change::begin(w, ChangeKind::Cleanup);
-    w.data(locked, db).expire_in_bucket(hash);
-    change.commit(w, locked);
-}
-
-/// Removes some expired elements of a hash or set, unless clients are paused. Returns `true` if more remain. The caller
-/// must hold no locks.
-pub fn expire_fields(w: &mut Worker, db: u32, key: &[u8]) -> bool {
-    may_expire(w)
-        && !w.engine.keyspace.hidden.has(key)
-        && remove_one(w, db, key, |data, key| data.expire_fields_if_due(key))
-}
-
-fn remove_one(
-    w: &mut Worker,
-    db: u32,
-    key: &[u8],
-    how: impl FnOnce(&mut Data<'_, '_>, &[u8]) -> bool,
-) -> bool {
-    let engine = w.engine_handle();
-    let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
-    let mut locked = engine.keyspace.lock_one(shard);
-    if engine.transactions.is_held(key) {
-        return false;
-    }
-    let change = Change::begin(w, ChangeKind::Cleanup);
-    let done = how(&mut w.data(&mut locked, db), key);
-    change.finish(w, locked);
-    done
-}
-
 /// Returns `true` if the running command may be undone, or may find a key that a transaction holds.
 #[inline(never)]
 fn may_meet_transaction(w: &Worker) -> bool {
@@ -641,7 +482,7 @@ fn may_meet_transaction(w: &Worker) -> bool {
 #[inline(always)]
 fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
     if w.source != Source::Clients
-        || w.command.imports_slots
+        || w.command.context().imports_slots
         || (w.settings.import_mode && w.command.issuer.import_source)
     {
         // Treat an expired key as live. The server that produced this command is responsible for deleting the key.

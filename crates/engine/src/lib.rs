@@ -49,9 +49,10 @@ pub mod tracking;
 pub mod transactions;
 pub mod wait;
 pub mod worker;
+pub mod write_stop;
 
 pub use engine::{
     DATA_LOST, DebugSwitches, Engine, PauseMode, READONLY, RESTORE_MARKER, STALE, UNREAD_LOG_BYTES, VERSION,
-    WaitingWrites, WritePause,
+    WaitingWrites,
 };
 pub use holdfast_config::REDIS_VERSION;

@@ -9,6 +9,7 @@ use std::time::Instant;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost;
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use holdfast_commands::split::key_names;
 use holdfast_resp::{Frame, OwnedFrame};
 use holdfast_storage::keyspace::{HashCache, HashedKey, Keyspace, Locked, ShardSet};
 use holdfast_storage::slot::key_slot;
@@ -250,9 +251,5 @@ pub(crate) fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[
     if let KeyPlan::One(index) = entry.keys {
         return frame.get(index.into()).into_iter().collect();
     }
-    let mut keys = KeyRefs::new();
-    // If an argument is malformed, `keys` gets only the keys before that argument. That is enough, because the command
-    // handler fails at the same argument and reports the error.
-    let _malformed = find_keys(entry.spec, frame, &mut keys);
-    keys.iter().map(|key| frame.arg(key.index as usize)).collect()
+    key_names(entry.spec, frame).collect()
 }

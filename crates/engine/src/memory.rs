@@ -1,9 +1,9 @@
-//! Memory statistics from the allocator and the system, including the usage checked against `maxmemory`.
+//! Memory statistics from the allocator and the system.
 
-pub use holdfast_base_threads::budget::{MemoryCharge, MemoryPool, charged, process_limit, system_total};
-pub use holdfast_base_threads::memory::{
-    GROWTH_STEP_BYTES, allocated_by_thread, client_buffers, growth, note_client_buffers, publish, used,
-};
+pub use holdfast_base_memory::allocated::{by_thread as allocated_by_thread, total as used};
+pub use holdfast_base_memory::budget::{MemoryCharge, MemoryPool};
+pub use holdfast_base_memory::reserve::Share;
+pub use holdfast_base_memory::system::{process_limit, system_total};
 use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;
 use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};
@@ -44,34 +44,43 @@ pub fn figures() -> AllocatorStats {
     }
 }
 
+/// True while the allocator keeps no unused pages. The lock serializes changes of its decay times.
+static KEEPS_NO_PAGES: Mutex<bool> = Mutex::new(false);
+
 /// Immediately releases all unused pages to the system. Returns `false` if the allocator refuses.
 ///
 /// The allocator normally releases a page once it has been unused for `dirty_decay_ms`. This function temporarily sets
 /// that time to 0, which forces the release and needs no `unsafe` code.
 pub fn purge() -> bool {
-    /// Serializes purges. A purge temporarily sets the decay time to 0. A concurrent purge could mistake that 0 for the
-    /// original setting and restore it.
-    static PURGE_LOCK: Mutex<()> = Mutex::new(());
-    let _one = PURGE_LOCK.lock();
+    let keeps_no_pages = KEEPS_NO_PAGES.lock();
+    set_decay(true) && set_decay(*keeps_no_pages)
+}
+
+/// Makes the allocator release each page as soon as it is unused, or return to its usual delay.
+pub fn keep_no_pages(is_on: bool) {
+    let mut keeps_no_pages = KEEPS_NO_PAGES.lock();
+    if std::mem::replace(&mut *keeps_no_pages, is_on) != is_on {
+        set_decay(is_on);
+    }
+}
+
+/// Sets the decay times of all arenas to 0, or to their initial values. Returns `false` if the allocator refuses.
+fn set_decay(is_immediate: bool) -> bool {
     let Ok(arenas) = arenas::narenas::read() else {
         return false;
     };
     let mut done = false;
-    for name in [
-        b"arena.0.dirty_decay_ms\0".name(),
-        b"arena.0.muzzy_decay_ms\0".name(),
+    for (name, initial) in [
+        (b"arena.0.dirty_decay_ms\0".name(), b"opt.dirty_decay_ms\0".name()),
+        (b"arena.0.muzzy_decay_ms\0".name(), b"opt.muzzy_decay_ms\0".name()),
     ] {
-        let Ok(mut mib) = name.mib::<[usize; 3]>() else {
+        let (Ok(mut mib), Ok(initial_ms)) = (name.mib::<[usize; 3]>(), Access::<isize>::read(initial)) else {
             continue;
         };
         for arena in 0..arenas as usize {
             mib[1] = arena;
-            // The read fails for an arena that was never used. Such an arena has no pages to release, so skip it. Read
-            // and write in separate calls, because `Access::update` uses one buffer for the old and the new value, and
-            // so ends up writing the old one.
-            if let Ok(before) = Access::<isize>::read(&mib) {
-                done |= mib.write(0_isize).is_ok() && mib.write(before).is_ok();
-            }
+            // The write fails for an arena that was never used, which has no pages.
+            done |= mib.write(if is_immediate { 0 } else { initial_ms }).is_ok();
         }
     }
     done

@@ -126,8 +126,6 @@ pub struct Meter {
     pub(crate) watched: bool,
     /// Whether per-slot statistics are recorded.
     pub(crate) slots: bool,
-    /// True if the current command was called by a script.
-    pub in_script: bool,
 }
 
 /// If a command takes at least this long (in ns), the worker refreshes its cached time.
@@ -147,7 +145,6 @@ impl Default for Meter {
             tracking: false,
             watched: false,
             slots: false,
-            in_script: false,
         }
     }
 }

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use holdfast_resp::{Reply, encode_command};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::memory::MemoryCharge;
 use crate::worker::Worker;
 
 const RECEIPT: &[u8] = b"receipt";
@@ -79,7 +78,8 @@ pub struct Receipts {
     /// Receipts from this time or earlier may have expired. In monotonic ms.
     expired_ms: AtomicI64,
     part_budget_bytes: AtomicUsize,
-    charge: Mutex<MemoryCharge>,
+    /// See [`Self::bytes`].
+    bytes: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -272,12 +272,12 @@ impl Receipts {
             clients.shrink_to(2 * clients.len());
             total_bytes += *bytes;
         }
-        self.charge.lock().set(total_bytes as u64);
+        self.bytes.store(total_bytes, Ordering::Relaxed);
     }
 
     /// Returns the memory of the receipts at the last call of [`Self::expire`], in bytes.
     pub fn bytes(&self) -> u64 {
-        self.charge.lock().bytes()
+        self.bytes.load(Ordering::Relaxed) as u64
     }
 
     fn store(&self, [client, answered, last]: [u64; 3], new: &[u8], steady_ms: i64) {

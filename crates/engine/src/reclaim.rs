@@ -6,8 +6,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use holdfast_storage::effects::Garbage;
 
-use crate::memory;
-
 /// The queue of values for the `reclaim` thread to free. If the queue is full, the sending thread frees the values
 /// instead. This limits the amount of memory that is waiting to be freed.
 #[derive(Debug)]
@@ -49,17 +47,13 @@ impl Reclaim {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Returns the estimated bytes waiting to be freed. They do not count toward `maxmemory`.
+    /// Returns the estimated bytes waiting to be freed.
     pub fn pending_bytes(&self) -> u64 {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
     /// Records that `n` objects have been freed.
-    ///
-    /// Eviction is based on `used_memory - pending_bytes`, and both values decrease here. `used_memory` must decrease
-    /// first. Otherwise the difference would briefly be too high, and keys could be evicted needlessly.
     fn freed(&self, n: u64, bytes: u64) {
-        memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);
         self.pending_bytes.fetch_sub(bytes, Ordering::Release);
     }

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 
 use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::Handler;
+use holdfast_commands::spec::KeyFlags;
 use holdfast_commands::spec::{BeginSearch, Find, Flags, LinkUse, Spec};
 use holdfast_resp::Frame;
 use holdfast_scripting::ScriptFlags;
@@ -81,6 +82,8 @@ pub struct CommandEntry {
     pub may_narrow: bool,
     /// False if `spec.links` is [`LinkUse::Never`].
     pub may_use_links: bool,
+    /// True if the reply may be the only copy of what the command removes or marks as delivered, as with LPOP.
+    pub hands_out_data: bool,
     /// The command's index in the statistics tables. Ids start at 0 and have no gaps.
     pub id: usize,
     /// Subcommands, sorted by name.
@@ -286,6 +289,11 @@ impl Registry {
                 cost,
                 may_narrow: cost.depends_on_values(),
                 may_use_links: spec.links != LinkUse::Never,
+                hands_out_data: spec.flags.has(Flags::NEEDS_KEY)
+                    || spec
+                        .keys
+                        .iter()
+                        .any(|key| key.flags.has(KeyFlags::ACCESS.or(KeyFlags::DELETE))),
                 may_take_long: !spec.flags.has(Flags::FAST) && !matches!(cost, Cost::Constant),
                 id: by_id.len(),
                 subs,

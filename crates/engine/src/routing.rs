@@ -6,7 +6,6 @@ pub mod endpoint;
 pub mod import;
 pub mod route;
 pub mod router;
-pub mod slot_pause;
 pub mod waiters;
 
 use std::fmt::Debug;
@@ -22,7 +21,6 @@ use holdfast_storage::keyspace::Hidden;
 use parking_lot::{Mutex, RwLock};
 
 use route::RoutingRules;
-use slot_pause::SlotPause;
 
 /// Offset added to the client port to get the default bus port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
@@ -62,14 +60,11 @@ pub struct SlotRouting {
     /// True if a brief write pause prevented a blocked client from being served. The client's command must be retried
     /// after the pause.
     pub has_deferred_waiters: AtomicBool,
-    /// The slots whose writes are paused because their migration to another node is about to finish.
-    pub slot_pause: Arc<SlotPause>,
     /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
     has_incoming_slots: AtomicBool,
     /// The view from which the hidden slots were last computed.
     hidden_as_of: Mutex<Weak<View>>,
-    sealed: AtomicBool,
     is_bus_full: Box<dyn Fn() -> bool + Send + Sync>,
     /// The queue of [`crate::wait::WaitReason::Cluster`].
     waiting: Arc<Notifier>,
@@ -96,12 +91,10 @@ impl SlotRouting {
             has_dead_owner: AtomicBool::new(false),
             down_since_ms: AtomicI64::new(0),
             has_deferred_waiters: AtomicBool::new(false),
-            slot_pause: Arc::new(SlotPause::new(waiting)),
             waiting: Arc::clone(waiting),
             incoming_slots: RwLock::default(),
             has_incoming_slots: AtomicBool::new(false),
             hidden_as_of: Mutex::default(),
-            sealed: AtomicBool::new(false),
         }
     }
 
@@ -217,22 +210,9 @@ impl SlotRouting {
             .then(|| Arc::clone(&self.incoming_slots.read()))
     }
 
-    /// Returns `true` if this primary has stopped all writes for the last step of a manual failover. The flag is set
-    /// while all shards are locked.
-    #[inline]
-    pub fn is_sealed(&self) -> bool {
-        self.sealed.load(Ordering::Acquire)
-    }
-
     /// Returns `true` if publishers must wait, because too many messages for other nodes are queued.
     pub fn is_bus_full(&self) -> bool {
         (self.is_bus_full)()
-    }
-
-    /// Stops or resumes writes for the last step of a manual failover.
-    pub fn set_sealed(&self, on: bool) {
-        self.sealed.store(on, Ordering::Release);
-        self.waiting.notify();
     }
 
     /// Records the slots that are migrating to this node.

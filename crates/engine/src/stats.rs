@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::defrag::DefragStats;
-use crate::memory::{MemoryCharge, size_class};
+
 use crate::observe::histogram::{Distribution, Histogram};
 use crate::registry::{CommandEntry, Registry, Run};
 
@@ -95,22 +95,7 @@ pub struct CommandRow {
     failed: AtomicU64,
     nanos: AtomicU64,
     /// The latency histogram, allocated on the first sample.
-    times: OnceLock<Box<Uncounted<Histogram>>>,
-}
-
-/// Statistics of one thread. They do not count toward `maxmemory`, because more threads would otherwise evict more keys.
-#[derive(Debug)]
-struct Uncounted<T> {
-    value: T,
-    _charge: MemoryCharge,
-}
-
-impl<T> Uncounted<T> {
-    #[cold]
-    fn new(value: T, bytes: usize) -> Box<Self> {
-        let _charge = MemoryCharge::for_thread(size_class(bytes));
-        Box::new(Self { value, _charge })
-    }
+    times: OnceLock<Box<Histogram>>,
 }
 
 /// A command's counters summed over all threads.
@@ -136,8 +121,7 @@ impl CommandRow {
             bump(&self.failed, 1);
         }
         if tracked {
-            let create = || Uncounted::new(Histogram::default(), size_of::<Uncounted<Histogram>>());
-            self.times.get_or_init(create).value.record(nanos);
+            self.times.get_or_init(Box::default).record(nanos);
         }
     }
 
@@ -176,7 +160,7 @@ const MAX_ERROR_CODE_BYTES: usize = 31;
 pub struct Stats {
     rows: Box<[Row]>,
     /// A thread's counters are created by its first command, because most of the threads never run one.
-    commands: Box<[OnceLock<Uncounted<Vec<CommandRow>>>]>,
+    commands: Box<[OnceLock<Vec<CommandRow>>]>,
     errors: Box<[Errors]>,
     /// The index of an additional row for blocked commands, which any thread may end. The lock keeps them from updating
     /// the row at the same time.
@@ -227,11 +211,11 @@ impl Stats {
     #[inline]
     pub fn command(&self, row: usize, id: usize) -> &CommandRow {
         let create = || {
-            let count = Registry::get().count();
-            let rows = (0..count).map(|_| CommandRow::default()).collect();
-            *Uncounted::new(rows, count * size_of::<CommandRow>())
+            (0..Registry::get().count())
+                .map(|_| CommandRow::default())
+                .collect()
         };
-        &self.commands[row].get_or_init(create).value[id]
+        &self.commands[row].get_or_init(create)[id]
     }
 
     /// Records the end of a blocked command that is answered without running again. `error` is its error reply, if any.
@@ -253,7 +237,7 @@ impl Stats {
     fn command_rows(&self) -> impl Iterator<Item = &[CommandRow]> {
         self.commands
             .iter()
-            .filter_map(|row| row.get().map(|row| &row.value[..]))
+            .filter_map(|row| row.get().map(|row| &row[..]))
     }
 
     /// Returns a command's counters summed over all threads.
@@ -277,7 +261,7 @@ impl Stats {
     pub fn times(&self, id: usize) -> Distribution {
         let mut sum = Distribution::default();
         let rows = self.command_rows().filter_map(|row| row[id].times.get());
-        rows.for_each(|times| sum.add(&times.value));
+        rows.for_each(|times| sum.add(times));
         sum
     }
 
@@ -285,7 +269,7 @@ impl Stats {
     pub fn all_times(&self) -> Distribution {
         let mut sum = Distribution::default();
         let rows = self.command_rows().flatten().filter_map(|row| row.times.get());
-        rows.for_each(|times| sum.add(&times.value));
+        rows.for_each(|times| sum.add(times));
         sum
     }
 
@@ -379,7 +363,7 @@ impl Stats {
             cell.store(0, Ordering::Relaxed);
         }
         let times = self.command_rows().flatten().filter_map(|row| row.times.get());
-        times.for_each(|times| times.value.clear());
+        times.for_each(|times| times.clear());
         self.errors.iter().for_each(|errors| errors.lock().clear());
         self.errors_off.store(false, Ordering::Relaxed);
     }

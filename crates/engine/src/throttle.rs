@@ -23,9 +23,11 @@ pub enum Cause {
     FullSync,
     /// The snapshot buffer, which keeps the old values of overwritten keys, has reached `snapshot-buffer-limit`.
     SnapshotFull,
+    /// The reserve is used up by values that wait to be freed or saved.
+    Memory,
 }
 
-const CAUSES: usize = 4;
+const CAUSES: usize = 5;
 /// The time for which brief throttling delays a writer, in ms.
 const BRIEF_DELAY_MS: u64 = 1;
 /// How often a replica's stream checks whether the disk or a full sync still stops it, in ms.

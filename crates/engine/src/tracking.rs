@@ -223,6 +223,12 @@ impl Tracking {
         });
     }
 
+    /// Invalidates the tracked keys for which `is_selected` returns `true`, because this node will not see their changes.
+    pub fn forget_where(&self, clients: &Clients, is_selected: impl Fn(&[u8]) -> bool) {
+        self.table
+            .forget_where(is_selected, |key, ids| notify_readers(clients, key, ids, None));
+    }
+
     /// Clears the table and tells all tracking clients to invalidate everything.
     pub fn forget_all(&self, clients: &Clients) {
         self.table.clear(|| {

@@ -22,7 +22,7 @@ use holdfast_base_notify::Notifier;
 use holdfast_cluster_transactions::{Holds, Mode, OpenRecords, TransactionId};
 use parking_lot::Mutex;
 
-pub use holds::add_hold;
+pub use holds::{add_hold, hold_mode};
 pub use ticket::STILL_HELD;
 
 use crate::Engine;

@@ -1,17 +1,22 @@
 //! The reasons why a command cannot run yet (ADR 0059). The command returns [`crate::session::Flow::Wait`], and runs
 //! again from the start when its reason is woken or its timeout passes.
 //!
+//! A task waits for the same reasons, with [`Engine::retry_until`].
+//!
 //! To add a reason, add a variant, and call [`Waits::wake`] after every change that can end the wait. A needless wakeup
 //! costs one attempt, but a missing one hangs the client.
 //!
 //! Two kinds of event end every wait without a call per reason. The connection's own waker reports CLIENT KILL and a
 //! disconnect. [`Waits::wake_all`] reports a state in which a waiting command may get an error.
 //!
-//! Must not know: the conditions themselves, sockets, timers.
+//! Must not know: the conditions themselves, sockets.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use holdfast_base_notify::Notifier;
+use holdfast_base_notify::{Notifier, Subscription};
+
+use crate::Engine;
 
 /// What a command waits for. Each variant lists the events that end the wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +35,8 @@ pub enum WaitReason {
     SlowCommand,
     /// The cluster state does not allow the command yet. Woken by a new view, a lease or any other event of the control
     /// plane, and when this node has caught up with the leader or its rights lease has changed. Also woken when this node has acted on a view (slot
-    /// coverage, incoming slots, index definitions, a flush), and when a slot pause or the seal of a manual failover
-    /// ends. The timeout is the time until the command would get CLUSTERDOWN or MOVED.
+    /// coverage, incoming slots, index definitions, a flush), and when a
+    /// [`crate::write_stop`] ends, an attempt to connect to a node ends, or a backup reaches a stage. The timeout is the time until the command would get CLUSTERDOWN or MOVED.
     Cluster,
     /// The queues of Pub/Sub messages for other nodes are full. Woken when either queue has room again.
     Bus,
@@ -43,6 +48,9 @@ pub enum WaitReason {
     /// A transaction over nodes holds a key. The command's ticket wakes only that command. The timeout is the rest of
     /// `cluster-transaction-timeout`.
     Hold,
+    /// A key is held, or promised to a client that is blocked on several nodes, and the command has no place in its queue.
+    /// Woken when a hold or a promise ends. The timeout is the longest time that either may last.
+    Release,
     /// Earlier requests of the client have been forwarded and must be answered first. Never woken: the connection runs
     /// the command again when its relay allows it.
     Relay,
@@ -106,6 +114,39 @@ impl Waits {
     pub fn wake_all(&self) {
         for notifier in &self.0[..WaitReason::Pause as usize] {
             notifier.notify();
+        }
+    }
+}
+
+impl Engine {
+    /// Calls `attempt` until it has a result, and sleeps in between as it asks. Returns `None` if `deadline` passes or the
+    /// server shuts down first.
+    pub async fn retry_until<T>(
+        &self,
+        deadline: Option<Instant>,
+        mut attempt: impl FnMut() -> Result<T, Wait>,
+    ) -> Option<T> {
+        let mut place: Option<(WaitReason, Subscription<&Notifier>)> = None;
+        loop {
+            let Wait { reason, timeout_ms } = match attempt() {
+                Ok(result) => return Some(result),
+                Err(wait) => wait,
+            };
+            let now = Instant::now();
+            if deadline.is_some_and(|deadline| deadline <= now) || self.shutdown.is_cancelled() {
+                return None;
+            }
+            // The first wait of a subscription returns at once, so it must last as long as its reason.
+            place.take_if(|(before, _)| *before != reason);
+            let (_, wakeups) =
+                place.get_or_insert_with(|| (reason, Subscription::new(&**self.waits.notifier(reason))));
+            let timeout = timeout_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
+            let wake_at = timeout.into_iter().chain(deadline).min();
+            tokio::select! {
+                () = wakeups.changed() => {}
+                () = tokio::time::sleep_until(wake_at.unwrap_or(now).into()), if wake_at.is_some() => {}
+                () = self.shutdown.cancelled() => return None,
+            }
         }
     }
 }

@@ -9,13 +9,17 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use holdfast_base_memory::data::Provisional;
+use holdfast_base_memory::{allocated, request};
 use holdfast_cluster_transactions::TransactionId;
+use holdfast_commands::ctx::Port;
 use holdfast_commands::ctx::Propagation;
 use holdfast_commands::limits::Limits;
 use holdfast_replication_log::LogWriter;
 use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
-use holdfast_storage::data::{Data, Rollback};
+use holdfast_storage::cold::ColdError;
+use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::evict::{EvictionPolicy, Evictor};
 use holdfast_storage::keyspace::Locked;
@@ -24,12 +28,12 @@ use rand::rngs::SmallRng;
 use crate::client::Client;
 use crate::clock::SteadyClock;
 use crate::engine::eviction::Headroom;
-use crate::memory::MemoryCharge;
+
 use crate::observe::Meter;
 use crate::receipts::PendingReceipt;
 use crate::routing::router::Router;
 use crate::stats::Counters;
-use crate::{Engine, crash, memory};
+use crate::{Engine, crash};
 
 /// Maximum size of one socket read, in bytes. This also limits how much input is processed before the replies are sent.
 pub const READ_BUFFER: usize = 64 << 10;
@@ -100,8 +104,6 @@ pub struct Worker {
     in_batch: bool,
     /// Sequence number of the latest batch of commands.
     batches: u64,
-    /// Keeps the buffers above from counting toward `maxmemory`. A server with many threads would evict more otherwise.
-    buffers: MemoryCharge,
 }
 
 /// A thread's copy of the directives that commands read. [`Worker::refresh`] updates it.
@@ -132,6 +134,7 @@ pub struct Settings {
 pub struct RunningCommand {
     /// The client on whose behalf the command executes.
     pub(crate) issuer: Issuer,
+    context: ExecutionContext,
     /// The command's effects.
     pub effects: Effects,
     /// The form in which the command is logged.
@@ -144,25 +147,52 @@ pub struct RunningCommand {
     pub(crate) has_written: bool,
     /// True if a script has asked for its writes not to be logged.
     pub(crate) unlogged: bool,
-    /// True if the command comes from a slot migration. The source node then decides when keys expire.
-    pub(crate) imports_slots: bool,
+    /// Why the last command that failed for a cold value did so. Only the applier of a log reads this, and clears it.
+    pub(crate) cold_error: Option<ColdError>,
     /// True inside a group of changes. See [`crate::execute::ChangeKind::Group`].
     pub(crate) in_group: bool,
-    /// The transaction over nodes whose holds do not stop the command, nor the blocked clients that it serves.
-    pub holder: Option<TransactionId>,
     /// How many of `effects.touched` each listener has received.
     pub(crate) reported_keys: crate::changes::ReportedKeys,
 }
 
+/// The circumstances in which commands run. Only [`Worker::with_context`] changes them, and it restores them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExecutionContext {
+    /// The port on which the commands have arrived.
+    pub port: Port,
+    /// True if a script calls them.
+    pub in_script: bool,
+    /// True if they come from a slot migration. The source node then decides when keys expire.
+    pub imports_slots: bool,
+    /// True if they will be undone, and only what they log takes effect (ADR 0076).
+    pub is_only_effect: bool,
+    /// The transaction over nodes whose holds stop neither them nor the blocked clients that they serve.
+    pub holder: Option<TransactionId>,
+}
+
 impl RunningCommand {
+    /// Returns the circumstances of the command.
+    #[inline(always)]
+    pub fn context(&self) -> &ExecutionContext {
+        &self.context
+    }
+
     /// Replaces the receipt that is logged with the next write. Returns the previous one, unless it has been logged.
     pub fn replace_receipt(&mut self, receipt: Option<PendingReceipt>) -> Option<PendingReceipt> {
         std::mem::replace(&mut self.issuer.receipt, receipt)
     }
 
-    /// Returns `true` if the running transaction may still be undone, so that it must have no visible effect yet.
+    /// Returns `true` if the running transaction is a trial that will be undone, or that may meet a held key (ADR 0076).
     pub fn is_tentative(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|t| t.rollback.is_some())
+        self.transaction.as_ref().is_some_and(|t| t.is_tentative)
+    }
+
+    /// Records that a command has failed with an error that Redis cannot give. The running transaction, if any, is then undone.
+    #[cold]
+    pub fn fail_transaction(&mut self, error: &str) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.failure.get_or_insert_with(|| error.to_owned());
+        }
     }
 
     /// Discards the state left over from a command that panicked.
@@ -212,10 +242,18 @@ pub struct Transaction {
     pub has_changed_role: bool,
     /// True if a command that is queued behind the running server command may write.
     pub may_write_later: bool,
-    /// `Some` while the transaction can be undone. It holds the earlier states of the changed keys.
-    pub rollback: Option<Box<Rollback>>,
-    /// Set if one of its commands has failed because it could not load a cold value.
-    pub load_error: Option<holdfast_storage::data::WarmError>,
+    /// See [`RunningCommand::is_tentative`].
+    pub is_tentative: bool,
+    /// True if a script in a tentative EXEC has met a key that is held or on another node.
+    pub has_conflict: bool,
+    /// True if Pub/Sub messages wait for the commit, because the transaction may be undone.
+    pub delays_messages: bool,
+    /// The worker's count of changes when the journal began.
+    pub dirty_before: u64,
+    /// Keeps the transaction's data from evicting keys before it has committed.
+    pub provisional: Option<Provisional>,
+    /// See [`RunningCommand::fail_transaction`].
+    pub failure: Option<String>,
 }
 
 impl std::fmt::Debug for Transaction {
@@ -247,21 +285,21 @@ impl std::ops::Deref for LocalEngine {
 
 thread_local! {
     static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
-    static READ: RefCell<(Vec<u8>, MemoryCharge)> = RefCell::new((vec![0; READ_BUFFER], MemoryCharge::for_thread(READ_BUFFER)));
+    static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER]);
 }
 
 impl Worker {
     /// Creates a worker. `id` is its index in the per-thread statistics.
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
         let router = engine.routing.get().map(Router::new);
-        let replies = Arc::clone(&engine.client_memory.replies);
+
         let mut w = Self {
             local_engine: Arc::new(LocalEngine(Arc::clone(&engine))),
             log: LogWriter::new(Arc::clone(&engine.log)),
             engine,
             id,
             source: Source::Clients,
-            reply: Reply::new(Vec::with_capacity(16 << 10), Proto::Resp2).with_pool(replies),
+            reply: Reply::new(Vec::with_capacity(16 << 10), Proto::Resp2),
             settings: Settings::default(),
             command: RunningCommand::default(),
             seen: 0,
@@ -281,7 +319,6 @@ impl Worker {
             router,
             in_batch: false,
             batches: 0,
-            buffers: MemoryCharge::for_thread(0),
         };
         w.begin_batch();
         w.in_batch = false;
@@ -301,7 +338,7 @@ impl Worker {
     /// Panics if no worker is installed.
     pub fn with<R>(f: impl FnOnce(&mut Self, &mut [u8]) -> R) -> R {
         WORKER.with_borrow_mut(|w| {
-            READ.with_borrow_mut(|(r, _)| f(w.as_mut().expect("connections run on threads with a worker"), r))
+            READ.with_borrow_mut(|r| f(w.as_mut().expect("connections run on threads with a worker"), r))
         })
     }
 
@@ -324,6 +361,7 @@ impl Worker {
             self.forget();
         }
         self.batches += 1;
+        request::begin();
         self.engine.activity.note_batch(self.id, self.batches);
         self.read_clocks();
         self.era = self.engine.gate.era();
@@ -373,8 +411,6 @@ impl Worker {
         self.reply.clear();
         self.reply.take_truncated();
         self.command.forget();
-        self.meter.in_script = false;
-        self.settings.version = None; // a relay changes some limits while a command runs
     }
 
     /// Enables the recording of changed keys for the next command, if a listener needs them. The command's shards must
@@ -430,18 +466,32 @@ impl Worker {
         if self.log_buf.capacity() > MAX_KEPT_BUFFER_BYTES {
             self.log_buf = Vec::new();
         }
-        self.reply.release();
-        let kept_bytes = self.command.propagation.shrink(MAX_KEPT_BUFFER_BYTES)
-            + self.command.effects.shrink(MAX_KEPT_BUFFER_BYTES)
-            + self.log_buf.capacity()
-            + self.reply.capacity()
-            + self.evictor.memory();
-        if kept_bytes as u64 != self.buffers.bytes() {
-            self.buffers.set(kept_bytes as u64);
-        }
+        self.command.propagation.shrink(MAX_KEPT_BUFFER_BYTES);
+        self.command.effects.shrink(MAX_KEPT_BUFFER_BYTES);
         self.engine.stats.add(self.id, &mut self.counters);
         self.engine.activity.note_batch(self.id, 0);
-        memory::publish();
+        allocated::publish();
+    }
+
+    /// Calls `run` in the context that `derive` makes of the present one.
+    #[inline(always)]
+    pub fn with_context<R>(
+        &mut self,
+        derive: impl FnOnce(&mut ExecutionContext),
+        run: impl FnOnce(&mut Self) -> R,
+    ) -> R {
+        let outer = self.command.context;
+        derive(&mut self.command.context);
+        let result = run(self);
+        self.command.context = outer;
+        result
+    }
+
+    /// Calls `run` with another reply buffer. Returns its result and that buffer.
+    pub fn with_reply<R>(&mut self, reply: Reply, run: impl FnOnce(&mut Self) -> R) -> (R, Reply) {
+        let outer = std::mem::replace(&mut self.reply, reply);
+        let result = run(self);
+        (result, std::mem::replace(&mut self.reply, outer))
     }
 
     /// Attributes subsequent commands to this client.

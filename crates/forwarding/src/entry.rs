@@ -275,6 +275,10 @@ impl Relay for Entry {
                 || self.awaits_tracked_read()
                 || self.guests.iter().any(|guest| guest.streamed_bytes > 0),
             is_stalled: self.pace != Pace::Any,
+            is_blocked: self
+                .queue
+                .head()
+                .is_some_and(|head| head.blocked_since_ms.is_some()),
         }
     }
 }

@@ -8,20 +8,22 @@ mod spanning;
 use std::collections::hash_map::Entry;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Context;
 use std::time::Duration;
 
 use holdfast_base_net::stream::ClientStream;
+use holdfast_base_threads::event_loop;
 use holdfast_cluster_state::NodeGroupId;
 use holdfast_commands::spec::Flags;
 use holdfast_engine::blocking::{self, Waiter};
 use holdfast_engine::client::{Client, Message, flag};
 use holdfast_engine::receipts::{NumberedReplies, Outcome, PendingReceipt};
 use holdfast_engine::registry::{CommandEntry, Registry};
-use holdfast_engine::scripting::cache::{Script, Sha, parse_sha};
+use holdfast_engine::scripting::cache::{Sha, parse_sha};
 use holdfast_engine::session::relay::{Refusal, Relay, RelayProgress, RelayStatus};
 use holdfast_engine::session::{BlockedCommand, ChannelKind, Flow, Interruption, Plan, Session};
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{acl, tracking};
 use holdfast_resp::{Frame, Reply, ReplyMark};
@@ -31,7 +33,7 @@ use crate::mux::{Channel, ChannelStream};
 use crate::profile::Login;
 use crate::transactions::messages::Key;
 use crate::wire::{self, Blocked, Control, DISCONNECT, Opening, Refused, RequestHeader, UNKNOWN_OUTCOME};
-use crate::{Forwarding, local};
+use crate::{Forwarding, local, scripts};
 
 /// Interval between reports that a request is still blocked. It is far below the time for which receipts are kept.
 const BLOCKED_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,6 +74,8 @@ struct Guest {
     watched: Vec<Key>,
     /// The running request, if it is a transaction over nodes.
     spanning: Option<Box<spanning::Spanning>>,
+    /// `Some` once the running request has asked the other primaries for its scripts. Set when they have answered.
+    script_search: Option<Arc<AtomicBool>>,
 }
 
 /// The right to be a client's only guest on this node. A new guest waits for it, because it must see the receipts of
@@ -108,7 +112,8 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[
             None if clients.count() < engine.config.maxclients() => id,
             None => return channel.close(&[DISCONNECT, b"-ERR max number of clients reached\r\n"].concat()),
         };
-        let client = Client::new(own_id, addr, laddr, -1, engine.steady_ms(), false);
+        let mut client = Client::new(own_id, addr, laddr, -1, engine.steady_ms(), false);
+        client.listed_id = id;
         client.set_flag(flag::GUEST, true);
         client.set_flag(flag::NO_LOCAL_EVENTS, !has_events);
         let channel = Arc::new(channel);
@@ -132,6 +137,7 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[
             has_reported_redirect: false,
             watched: Vec::new(),
             spanning: None,
+            script_search: None,
         };
         own_host.serve(lane, stream, client, Box::new(guest)).await;
     };
@@ -252,7 +258,11 @@ impl Relay for Guest {
     fn status(&self) -> RelayStatus {
         let spanning = self.spanning.as_ref();
         RelayStatus {
-            is_stalled: spanning.is_some_and(|spanning| spanning.result.is_none()),
+            is_stalled: spanning.is_some_and(|spanning| spanning.result.is_none())
+                || self
+                    .script_search
+                    .as_ref()
+                    .is_some_and(|has_ended| !has_ended.load(Ordering::Acquire)),
             // An invalidation must not overtake the reply.
             holds_mail: spanning.is_some_and(|spanning| spanning.blocked.is_none()),
             ..RelayStatus::default()
@@ -302,16 +312,7 @@ impl Guest {
             Control::UnsubscribeAll => session.unsubscribe_all(),
             Control::Unwatch => session.unwatch(),
             Control::Watched(keys) => self.watched = keys,
-            Control::Script(source) => {
-                if let Ok(script) = Script::new(source) {
-                    w.engine.scripts.cache.insert(
-                        Arc::new(script),
-                        false,
-                        w.steady_ms,
-                        w.engine.cache_budget(),
-                    );
-                }
-            }
+            Control::Script(source) => scripts::cache(&w.engine, source),
             Control::InvalidateAll { is_target } => {
                 if is_target {
                     session.client.set_flag(flag::TRACKING_TARGET, true);
@@ -397,12 +398,28 @@ impl Guest {
         if plan.found.is_some_and(|entry| entry.is(Flags::RUNS_QUEUE)) {
             session.multi.get_or_insert_default();
         }
-        if !options.has_scripts
-            && digests(session, plan).any(|sha| w.engine.scripts.cache.get(&sha).is_none())
-        {
+        let missing: Vec<Sha> = digests(session, plan)
+            .filter(|sha| w.engine.scripts.cache.get(sha).is_none())
+            .collect();
+        if !missing.is_empty() && !options.has_scripts {
             return Err(Refused::NoScript);
         }
+        if !missing.is_empty() && self.script_search.is_none() && !local::view(w).has_one_owner() {
+            return Ok(self.search_scripts(session, missing));
+        }
         self.run(session, plan, w)
+    }
+
+    /// Makes the request wait until the other primaries have sent the scripts that they have.
+    fn search_scripts(&mut self, session: &Session, digests: Vec<Sha>) -> Interruption {
+        let has_ended = Arc::clone(self.script_search.insert(Arc::default()));
+        let (forwarding, client) = (Arc::clone(&self.seat.forwarding), Arc::clone(&session.client));
+        event_loop::spawn(async move {
+            scripts::fetch(&forwarding, digests).await;
+            has_ended.store(true, Ordering::Release);
+            client.waker.wake();
+        });
+        Flow::Wait(WaitReason::Relay.until_woken()).into_interruption()
     }
 
     fn run(
@@ -519,7 +536,7 @@ impl Guest {
                 Err(_) => session.clear_queue(),
             }
         }
-        (self.header, self.queued) = (self.header.next(), 0);
+        (self.header, self.queued, self.script_search) = (self.header.next(), 0, None);
         self.watched.clear();
         flow.ok()?
     }

@@ -10,7 +10,8 @@
 //! mux        channels with flow control on one link       profile    the state that a guest copies from its client
 //! local      runs a command on this node                  wire       the messages on a channel
 //! transactions  runs the requests whose keys are on several nodes
-//! visit      connects the console to another node
+//! visit      connects the console to another node         scripts    finds a script on the other primaries
+//! transport  the byte streams under the links
 //! ```
 //!
 //! Must not know: client sockets, command handlers.
@@ -25,7 +26,9 @@ mod merge;
 mod mux;
 mod placement;
 mod profile;
+mod scripts;
 mod transactions;
+pub mod transport;
 mod visit;
 mod wire;
 
@@ -33,12 +36,13 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use holdfast_acl::Account;
 use holdfast_base_net::stream::ClientStream;
 use holdfast_base_notify::Notifier;
 use holdfast_cluster::Cluster;
-use holdfast_cluster_consensus::runtime::BusLinks;
+use holdfast_cluster_state::NodeId;
 use holdfast_engine::Engine;
 use holdfast_engine::client::{Client, capability};
 use holdfast_engine::session::Session;
@@ -48,6 +52,7 @@ use parking_lot::Mutex;
 use links::Links;
 pub use transactions::messages::prepared_commands;
 pub use transactions::{TRANSACTION_STEPS, TransactionStats};
+use transport::LinkTransport;
 
 /// A task for an event loop.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -84,7 +89,7 @@ pub struct Forwarding {
     engine: Arc<Engine>,
     cluster: Arc<Cluster>,
     host: Weak<dyn Host>,
-    bus: BusLinks,
+    transport: Box<dyn LinkTransport>,
     links: Links,
     /// The guests on this node, by the id of their client.
     guests: Mutex<HashMap<u64, Option<RunningGuest>>>,
@@ -130,7 +135,11 @@ impl std::fmt::Debug for Forwarding {
 
 impl Forwarding {
     /// Starts accepting links from other nodes. The event loops of `host` must be running.
-    pub fn start(cluster: &Arc<Cluster>, bus: BusLinks, host: Weak<dyn Host>) -> Arc<Self> {
+    pub fn start(
+        cluster: &Arc<Cluster>,
+        transport: Box<dyn LinkTransport>,
+        host: Weak<dyn Host>,
+    ) -> Arc<Self> {
         let engine = Arc::clone(&cluster.engine);
         if engine.config.has_standalone_port() {
             engine.clients.randomize_ids();
@@ -144,13 +153,14 @@ impl Forwarding {
             engine,
             cluster: Arc::clone(cluster),
             host,
-            bus,
+            transport,
             links: Links::default(),
             guests: Mutex::default(),
             home_version: AtomicU64::new(1),
             guest_ended: Notifier::default(),
         });
         links::listen(&forwarding);
+        scripts::serve(&forwarding);
         if let Some(host) = forwarding.host.upgrade() {
             host.spawn(
                 0,
@@ -195,6 +205,12 @@ impl Forwarding {
         }
     }
 
+    /// Returns the guest that runs the requests of the client with this id.
+    pub fn guest_of(&self, client: u64) -> Option<Arc<Client>> {
+        let (own_id, _) = self.guests.lock().get(&client).cloned().flatten()?;
+        self.engine.clients.get(own_id)
+    }
+
     /// Makes `session` a client of the standalone port. Event loop number `lane` serves it.
     pub fn enter(self: &Arc<Self>, session: &mut Session, lane: usize) {
         session.set_relay(Box::new(entry::Entry::new(Arc::clone(self), lane, false)));
@@ -210,6 +226,17 @@ impl Forwarding {
             // A handler does not know its event loop. The links of another one work too.
             session.relay = Some(Box::new(entry::Entry::new(Arc::clone(self), 0, true)));
         }
+    }
+
+    /// Returns a primary that this node has been unable to reach for `time`, although the cluster considers it alive.
+    pub fn unreachable_primary(self: &Arc<Self>, time: Duration) -> Option<NodeId> {
+        let view = self.cluster.view();
+        let is_unreachable = |node: &NodeId| {
+            *node != view.me
+                && links::failing_for(self, *node) > time
+                && !self.cluster.plane().peer(*node).failed
+        };
+        placement::primaries(&view).find(is_unreachable)
     }
 
     /// Returns the statistics.

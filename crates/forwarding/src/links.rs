@@ -11,37 +11,31 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use holdfast_base_notify::Notifier;
-use holdfast_cluster_consensus::runtime::Admitted;
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{BusAddress, NodeId};
+use holdfast_engine::wait::WaitReason;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::mux::{Link, PeerClock};
 use crate::transactions::Input;
+use crate::transport::{InboundLink, LinkStream};
 use crate::{Forwarding, Task, guest, placement, visit};
 
 /// Time for connecting, authenticating and exchanging greetings.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum time between a failed connection attempt and the next.
-const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+pub(crate) const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// Buffer size of a link from this node to itself, in bytes.
 const LOOPBACK_BYTES: usize = 64 << 10;
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// This node's links, by peer and by the entry node's event loop.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     outbound: Mutex<HashMap<(NodeId, usize), Outbound>>,
     inbound: Mutex<HashMap<(NodeId, usize), Weak<Link>>>,
-    /// Notified when an attempt to connect has succeeded or failed.
-    pub attempted: Arc<Notifier>,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +44,8 @@ struct Outbound {
     is_connecting: bool,
     /// When and why the last connection attempt failed, unless a later one has succeeded.
     failure: Option<(Instant, Arc<str>)>,
+    /// The time of the first failed attempt since the last successful one.
+    failing_since: Option<Instant>,
 }
 
 /// Why there is no link to a node.
@@ -95,10 +91,19 @@ pub(crate) fn get(forwarding: &Arc<Forwarding>, node: NodeId, lane: usize) -> Re
     Err(failure.map_or(NoLink::Connecting, |(_, why)| NoLink::Failed(why)))
 }
 
+/// Returns how long all attempts to connect to `node` have failed. Starts one if there has been none.
+pub(crate) fn failing_for(forwarding: &Arc<Forwarding>, node: NodeId) -> Duration {
+    const LANE: usize = 0;
+    let _is_connecting = get(forwarding, node, LANE);
+    let all = forwarding.links.outbound.lock();
+    let since = all.get(&(node, LANE)).and_then(|outbound| outbound.failing_since);
+    since.map_or(Duration::ZERO, |since| since.elapsed())
+}
+
 /// Connects to `node`, and runs the link until it fails or the node's role changes. Guests on a former primary are of
 /// no use, and the node may be unable to say so.
 ///
-/// Idle clients wait for a link to the owner of slot 0, so a failed attempt to reach that node is repeated.
+/// A failed attempt to reach a primary is repeated, because idle clients and [`failing_for`] depend on it.
 async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     let cluster = &forwarding.cluster;
     let role = |view: &View| {
@@ -125,16 +130,19 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     let before = {
         let (view, mut all) = (cluster.view(), forwarding.links.outbound.lock());
         all.retain(|(node, _), outbound| outbound.is_connecting || view.state.nodes.contains_key(node));
+        let earlier = all.get(&(node, lane)).and_then(|outbound| outbound.failing_since);
+        let failing_since = failure.as_ref().map(|(at, _)| earlier.unwrap_or(*at));
         all.insert(
             (node, lane),
             Outbound {
                 link,
                 is_connecting: false,
                 failure,
+                failing_since,
             },
         )
     };
-    forwarding.links.attempted.notify();
+    forwarding.engine.waits.wake(WaitReason::Cluster);
     let is_home = || placement::home(&cluster.view()) == Some(node);
     match connected {
         Ok((link, stream)) => {
@@ -156,8 +164,10 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
                 tracing::warn!("Cannot forward requests to node {node}: {error}");
             }
             tokio::time::sleep(RECONNECT_DELAY).await;
-            if is_home() {
+            if placement::primaries(&cluster.view()).any(|primary| primary == node) {
                 let _is_connecting = get(&forwarding, node, lane);
+            } else if let Some(outbound) = forwarding.links.outbound.lock().get_mut(&(node, lane)) {
+                outbound.failing_since = None;
             }
         }
     }
@@ -167,9 +177,9 @@ async fn connect(
     forwarding: &Arc<Forwarding>,
     node: NodeId,
     lane: usize,
-) -> io::Result<(Arc<Link>, Box<dyn Stream>)> {
+) -> io::Result<(Arc<Link>, Box<dyn LinkStream>)> {
     let view = forwarding.cluster.view();
-    let mut stream: Box<dyn Stream> = if node == view.me {
+    let mut stream: Box<dyn LinkStream> = if node == view.me {
         let (near, far) = tokio::io::duplex(LOOPBACK_BYTES);
         let host = forwarding.host.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         host.spawn(lane, run_inbound(Arc::clone(forwarding), far, lane));
@@ -177,7 +187,10 @@ async fn connect(
     } else {
         let node = view.state.nodes.get(&node);
         let node = node.ok_or_else(|| io::Error::other("it has left the cluster"))?;
-        Box::new(forwarding.bus.connect(&BusAddress::from(&node.endpoint)).await?)
+        forwarding
+            .transport
+            .connect(BusAddress::from(&node.endpoint))
+            .await?
     };
     let greeting = Greeting {
         cluster: view.state.cluster.to_string(),
@@ -195,26 +208,28 @@ async fn connect(
     Ok((Link::new(peer_clock), stream))
 }
 
-/// Serves the links that the bus admits from now on, each on the least busy event loop.
+/// Serves the links that arrive from now on, each on the least busy event loop.
 pub(crate) fn listen(forwarding: &Arc<Forwarding>) {
     let weak = Arc::downgrade(forwarding);
-    forwarding.bus.accept_with(Box::new(move |mut stream: Admitted| {
-        let Some(forwarding) = weak.upgrade() else { return };
-        let Some(host) = forwarding.host.upgrade() else {
-            return;
-        };
-        host.assign(Box::new(move |lane| {
-            Box::pin(async move {
-                match stream.move_to_this_runtime() {
-                    Ok(()) => run_inbound(forwarding, stream, lane).await,
-                    Err(error) => tracing::warn!("Cannot accept a forwarding link: {error}"),
-                }
-            })
+    forwarding
+        .transport
+        .accept_with(Box::new(move |link: InboundLink| {
+            let Some(forwarding) = weak.upgrade() else { return };
+            let Some(host) = forwarding.host.upgrade() else {
+                return;
+            };
+            host.assign(Box::new(move |lane| {
+                Box::pin(async move {
+                    match link() {
+                        Ok(stream) => run_inbound(forwarding, stream, lane).await,
+                        Err(error) => tracing::warn!("Cannot accept a forwarding link: {error}"),
+                    }
+                })
+            }));
         }));
-    }));
 }
 
-fn run_inbound(forwarding: Arc<Forwarding>, mut stream: impl Stream + 'static, lane: usize) -> Task {
+fn run_inbound(forwarding: Arc<Forwarding>, mut stream: impl LinkStream + 'static, lane: usize) -> Task {
     Box::pin(async move {
         let era = forwarding.engine.gate.era();
         let greeted = tokio::time::timeout(CONNECT_TIMEOUT, answer_greeting(&forwarding, &mut stream)).await;
@@ -231,7 +246,7 @@ fn run_inbound(forwarding: Arc<Forwarding>, mut stream: impl Stream + 'static, l
     })
 }
 
-async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl Stream) -> io::Result<Arc<Link>> {
+async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl LinkStream) -> io::Result<Arc<Link>> {
     let greeting: Greeting = receive(stream).await?;
     let (view, local_ms) = (forwarding.cluster.view(), forwarding.engine.steady_ms());
     let from = NodeId::parse(&greeting.from).filter(|from| view.state.nodes.contains_key(from));
@@ -260,7 +275,7 @@ async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl Stream) -> i
     Ok(link)
 }
 
-async fn send(stream: &mut impl Stream, message: &impl Serialize) -> io::Result<()> {
+async fn send(stream: &mut impl LinkStream, message: &impl Serialize) -> io::Result<()> {
     let bytes = crate::wire::encode(message);
     stream
         .write_all(&[&(bytes.len() as u16).to_be_bytes()[..], &bytes].concat())
@@ -268,7 +283,7 @@ async fn send(stream: &mut impl Stream, message: &impl Serialize) -> io::Result<
     stream.flush().await
 }
 
-async fn receive<T: DeserializeOwned>(stream: &mut impl Stream) -> io::Result<T> {
+async fn receive<T: DeserializeOwned>(stream: &mut impl LinkStream) -> io::Result<T> {
     let mut bytes = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut bytes).await?;
     postcard::from_bytes(&bytes).map_err(|_| io::Error::other("its greeting is invalid"))

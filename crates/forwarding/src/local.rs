@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::state::{Route, View};
+use holdfast_commands::ctx::Port;
 use holdfast_engine::session::relay::Refusal;
 use holdfast_engine::session::{Interruption, Plan, Session};
 use holdfast_engine::worker::Worker;
@@ -41,7 +42,7 @@ pub(crate) fn is_serving(w: &mut Worker) -> bool {
 pub(crate) fn run(session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Result<Interruption, Refusal> {
     match plan.found {
         Some(entry)
-            if Placement::of(entry) == Placement::Scan
+            if Placement::of(entry, plan.frame) == Placement::Scan
                 && session.multi.is_none()
                 && !view(w).has_one_owner() =>
         {
@@ -60,13 +61,13 @@ pub(crate) fn run(session: &mut Session, plan: &Plan<'_>, w: &mut Worker) -> Res
 fn run_with(
     session: &mut Session,
     plan: &Plan<'_>,
-    scan_last_slot: u16,
+    last_scanned_slot: u16,
     w: &mut Worker,
 ) -> Result<Interruption, Refusal> {
-    (w.settings.limits.cluster, w.settings.limits.scan_last_slot) = (false, Some(scan_last_slot));
-    let ran = session.run_here(plan, w);
-    (w.settings.limits.cluster, w.settings.limits.scan_last_slot) = (true, None);
-    ran
+    w.with_context(
+        |context| context.port = Port::Standalone { last_scanned_slot },
+        |w| session.run_here(plan, w),
+    )
 }
 
 /// Scans the consecutive slots from `first` on whose keys are all on this node.

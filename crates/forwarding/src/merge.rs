@@ -2,52 +2,149 @@
 //!
 //! Must not know: the command, the nodes.
 
+mod info;
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use holdfast_commands::spec::Merge;
+use holdfast_resp::Proto;
 use holdfast_resp::{Reply, RespValue, decode_value, parse_i64};
 use rand::seq::IteratorRandom;
 
-/// How replies are combined. Except for `OneSucceeded`, the first error is the result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Merge {
-    /// The first reply.
-    AllSucceeded,
-    /// The first reply that is no error, or else the error that says the most.
-    OneSucceeded,
-    /// The sum of integers.
-    Sum,
-    /// The lowest integer, or the lowest at each position of an array.
-    Min,
-    /// One array with the elements of all.
-    Concatenate,
-    /// A random one of the replies that are not null.
-    Random,
+const DIFFERENT_REPLIES: &[u8] =
+    b"-ERR The shards have given different replies. Send this command to the own port of a node\r\n";
+
+const PARTLY_DONE: &[u8] = b" (the command has taken effect on other nodes)\r\n";
+
+/// Combines encoded replies. An empty one stands for a node that could not be reached.
+pub(crate) fn apply(merge: Merge, mut parts: Vec<Vec<u8>>) -> Vec<u8> {
+    let asked = parts.len();
+    parts.retain(|part| !part.is_empty());
+    let find = |is_wanted: fn(&[u8]) -> bool| parts.iter().position(|part| is_wanted(part));
+    let is_error = |part: &[u8]| part.starts_with(b"-");
+    let chosen = match (merge, find(is_error)) {
+        (Merge::OneSucceeded, _) => {
+            find(|part| !part.starts_with(b"-")).or(find(|part| !part.starts_with(b"-NOTBUSY")))
+        }
+        (Merge::AllSucceeded, Some(error)) if !parts.iter().all(|part| is_error(part)) => {
+            return [parts[error].trim_ascii_end(), PARTLY_DONE].concat();
+        }
+        (_, Some(error)) => Some(error),
+        (Merge::Same, None) if parts.iter().any(|part| *part != parts[0]) => {
+            return DIFFERENT_REPLIES.to_vec();
+        }
+        (Merge::AllSucceeded | Merge::Same, None) => None,
+        (Merge::Sum, None) => return fold(&parts, i64::saturating_add),
+        (Merge::Min, None) => return fold(&parts, i64::min),
+        (Merge::Max, None) => return fold(&parts, i64::max),
+        (Merge::Concatenate, None) => return concatenate(parts),
+        (Merge::Newest(count), None) => return newest(&parts, count),
+        (Merge::Info, None) => return merge_texts(&parts, |texts| info::merge(texts, asked)),
+        (Merge::Clients, None) => return merge_texts(&parts, clients),
+        (Merge::Random, None) => {
+            let is_null = |part: &[u8]| part == b"$-1\r\n" || part == b"_\r\n";
+            (0..parts.len())
+                .filter(|at| !is_null(&parts[*at]))
+                .choose(&mut rand::rng())
+        }
+    };
+    parts
+        .get_mut(chosen.unwrap_or(0))
+        .map(std::mem::take)
+        .unwrap_or_default()
 }
 
-impl Merge {
-    /// Combines encoded replies.
-    pub(crate) fn apply(self, mut parts: Vec<Vec<u8>>) -> Vec<u8> {
-        let find = |is_wanted: fn(&[u8]) -> bool| parts.iter().position(|part| is_wanted(part));
-        let is_error = |part: &[u8]| part.starts_with(b"-");
-        let chosen = match (self, find(is_error)) {
-            (Self::OneSucceeded, _) => {
-                find(|part| !part.starts_with(b"-")).or(find(|part| !part.starts_with(b"-NOTBUSY")))
-            }
-            (_, Some(error)) => Some(error),
-            (Self::AllSucceeded, None) => None,
-            (Self::Sum, None) => return fold(&parts, i64::saturating_add),
-            (Self::Min, None) => return fold(&parts, i64::min),
-            (Self::Concatenate, None) => return concatenate(parts),
-            (Self::Random, None) => {
-                let is_null = |part: &[u8]| part == b"$-1\r\n" || part == b"_\r\n";
-                (0..parts.len())
-                    .filter(|at| !is_null(&parts[*at]))
-                    .choose(&mut rand::rng())
-            }
-        };
-        parts
-            .get_mut(chosen.unwrap_or(0))
-            .map(std::mem::take)
+/// Inserts replies into that of an EXEC, which is the first of `parts`. The others get the indexes `positions`.
+pub(crate) fn insert(positions: &[usize], mut parts: Vec<Vec<u8>>) -> Vec<u8> {
+    let inserted = parts.split_off(1.min(parts.len()));
+    let exec = parts.pop().unwrap_or_default();
+    let Some(mut elements) = elements(&exec) else {
+        return exec;
+    };
+    for (position, reply) in positions.iter().zip(&inserted) {
+        elements.insert(elements.len().min(*position), reply);
+    }
+    let mut reply = Reply::default();
+    reply.array(elements.len());
+    elements.iter().for_each(|element| reply.raw(element));
+    reply.into_inner()
+}
+
+/// Returns the encoded elements of an array, or `None` for any other reply.
+fn elements(reply: &[u8]) -> Option<Vec<&[u8]>> {
+    let (header, mut rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
+    let count = usize::try_from(parse_i64(header.strip_prefix(b"*")?.trim_ascii_end())?).ok()?;
+    (0..count)
+        .map(|_| rest.split_off(..decode_value(rest).ok()??.1))
+        .collect()
+}
+
+fn decode(part: &[u8]) -> Option<RespValue> {
+    Some(decode_value(part).ok()??.0)
+}
+
+/// Combines replies that are texts, and keeps their type.
+fn merge_texts(parts: &[Vec<u8>], combine: impl FnOnce(&[String]) -> String) -> Vec<u8> {
+    let (mut texts, mut proto) = (Vec::new(), Proto::Resp2);
+    for value in parts.iter().filter_map(|part| decode(part)) {
+        if matches!(value, RespValue::Verbatim(..)) {
+            proto = Proto::Resp3;
+        }
+        if let RespValue::Bulk(text) | RespValue::Verbatim(_, text) = value {
+            texts.push(String::from_utf8_lossy(&text).into_owned());
+        }
+    }
+    let mut reply = Reply::new(Vec::new(), proto);
+    reply.verbatim("txt", combine(&texts).as_bytes());
+    reply.into_inner()
+}
+
+/// Combines the texts of CLIENT LIST. A client has a line on each node that has run its requests, and always on the first.
+fn clients(texts: &[String]) -> String {
+    fn field<'t>(line: &'t str, name: &str) -> &'t str {
+        line.split(' ')
+            .find_map(|word| word.strip_prefix(name))
             .unwrap_or_default()
     }
+    let inactivity = |line: &str| {
+        (
+            !field(line, "flags=").contains('b'),
+            field(line, "idle=").parse::<u64>().unwrap_or(u64::MAX),
+        )
+    };
+    let mut most_active = HashMap::new();
+    for line in texts.iter().flat_map(|text| text.lines()) {
+        let known = most_active.entry(field(line, "id=")).or_insert(line);
+        if inactivity(line) < inactivity(known) {
+            *known = line;
+        }
+    }
+    let listed = texts.iter().take(1).flat_map(|text| text.lines());
+    listed
+        .filter_map(|line| most_active.remove(field(line, "id=")))
+        .flat_map(|line| [line, "\n"])
+        .collect()
+}
+
+fn newest(parts: &[Vec<u8>], count: usize) -> Vec<u8> {
+    let mut entries = Vec::new();
+    for part in parts {
+        if let Some(RespValue::Array(own)) = decode(part) {
+            entries.extend(own);
+        }
+    }
+    entries.sort_by_key(|entry| match entry {
+        RespValue::Array(fields) => match fields.get(1) {
+            Some(RespValue::Int(time)) => Reverse(*time),
+            _ => Reverse(0),
+        },
+        _ => Reverse(0),
+    });
+    entries.truncate(count);
+    let mut reply = Reply::default();
+    RespValue::Array(entries).write(&mut reply);
+    reply.into_inner()
 }
 
 fn fold(parts: &[Vec<u8>], combine: fn(i64, i64) -> i64) -> Vec<u8> {
@@ -63,7 +160,7 @@ fn fold(parts: &[Vec<u8>], combine: fn(i64, i64) -> i64) -> Vec<u8> {
             (one, _) => one,
         }
     }
-    let values = parts.iter().filter_map(|part| Some(decode_value(part).ok()??.0));
+    let values = parts.iter().filter_map(|part| decode(part));
     let mut reply = Reply::default();
     values
         .reduce(|one, other| both(one, other, combine))
@@ -124,7 +221,7 @@ mod tests {
             ),
         ];
         for (merge, parts, expected) in cases {
-            let merged = merge.apply(parts.iter().map(|part| part.as_bytes().to_vec()).collect());
+            let merged = apply(merge, parts.iter().map(|part| part.as_bytes().to_vec()).collect());
             assert_eq!(String::from_utf8_lossy(&merged), expected, "{merge:?}");
         }
     }

@@ -2,19 +2,17 @@
 //!
 //! Must not know: sessions, which node owns a slot.
 
-use std::sync::OnceLock;
-
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{Feature, NodeId};
 use holdfast_commands::SlotCursor;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::{CommandGroup, Flags};
+use holdfast_commands::spec::{Merge, Scope};
 use holdfast_engine::observe::runs_script;
-use holdfast_engine::registry::{CommandEntry, Registry, Run};
+use holdfast_engine::registry::{CommandEntry, Run};
 use holdfast_resp::Frame;
+use holdfast_resp::parse_i64;
 use holdfast_storage::slot::key_slot;
-
-use crate::merge::Merge;
 
 /// A command without keys runs on the owner of this slot. All clients so share one node for CLIENT LIST and PUBLISH.
 pub(crate) const HOME_SLOT: u16 = 0;
@@ -29,6 +27,12 @@ pub(crate) fn home(view: &View) -> Option<NodeId> {
     )
 }
 
+/// Returns the primaries that may have keys. The first is the owner of [`HOME_SLOT`].
+pub(crate) fn primaries(view: &View) -> impl Iterator<Item = NodeId> {
+    let groups = view.groups_with_keys().iter();
+    groups.filter_map(|id| Some(view.state.node_groups.get(id)?.primary))
+}
+
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placement {
@@ -36,6 +40,8 @@ pub(crate) enum Placement {
     Entry,
     /// On the owner of its keys, or else of [`HOME_SLOT`].
     Owner,
+    /// On the only primary.
+    OnlyPrimary,
     /// On the owner of the slot in its cursor.
     Scan,
     /// On all primaries.
@@ -45,65 +51,66 @@ pub(crate) enum Placement {
 }
 
 impl Placement {
-    /// Returns the placement of a command.
+    /// Returns the placement of a command, from its [`Scope`].
     #[inline]
-    pub(crate) fn of(entry: &CommandEntry) -> Self {
-        static BY_ID: OnceLock<Vec<Placement>> = OnceLock::new();
-        BY_ID.get_or_init(|| {
-            (0..)
-                .map_while(|id| Registry::get().by_id(id))
-                .map(Self::derive)
-                .collect()
-        })[entry.id]
-    }
-
-    /// Follows the command's tips for cluster clients (<https://valkey.io/topics/command-tips/>). A report that cannot
-    /// be combined, such as INFO, comes from one node.
-    fn derive(entry: &CommandEntry) -> Self {
-        let tip = |prefix| entry.spec.tips.iter().find_map(|tip| tip.strip_prefix(prefix));
+    pub(crate) fn of(entry: &CommandEntry, frame: &Frame<'_>) -> Self {
         if entry.is_any(Flags::SETS_CONNECTION | Flags::NOT_FORWARDED | Flags::PREFIX)
             || entry.spec.group == CommandGroup::Cluster
         {
             return Self::Entry;
         }
-        // A flush is a transaction, which the owner of the home slot coordinates.
-        if entry.is_any(Flags::CLUSTER_WIDE | Flags::HEALTH_CHECK)
-            || (entry.uses_all_keys() && entry.is(Flags::WRITE))
-        {
-            return Self::Owner;
-        }
-        match (
-            tip("request_policy:"),
-            tip("response_policy:"),
-            entry.uses_all_keys(),
-        ) {
-            (Some("special"), _, true) => Self::Scan,
-            (Some("all_nodes"), Some("all_succeeded"), _) => Self::Nodes,
-            (Some("all_shards"), Some("all_succeeded"), _) => Self::Primaries(Merge::AllSucceeded),
-            (Some("all_shards"), Some("one_succeeded"), _) => Self::Primaries(Merge::OneSucceeded),
-            (Some("all_shards"), Some("agg_sum"), _) => Self::Primaries(Merge::Sum),
-            (Some("all_shards"), Some("agg_min" | "agg_logical_and"), _) => Self::Primaries(Merge::Min),
-            (Some("all_shards"), Some("special"), true) => Self::Primaries(Merge::Random),
-            (Some("all_shards"), None, true) => Self::Primaries(Merge::Concatenate),
-            _ => Self::Owner,
+        match entry.spec.scope {
+            Scope::Implied | Scope::AnyPrimary => Self::Owner,
+            Scope::Primaries(Merge::Newest(default)) => {
+                let count = frame
+                    .get(2)
+                    .and_then(parse_i64)
+                    .map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+                Self::Primaries(Merge::Newest(count.unwrap_or(default)))
+            }
+            Scope::Primaries(merge) => Self::Primaries(merge),
+            Scope::Nodes => Self::Nodes,
+            Scope::Cursor => Self::Scan,
+            Scope::OneNode => Self::OnlyPrimary,
+            Scope::KeyAfter(words) if key_after(words, frame).is_some() => Self::Owner,
+            Scope::KeyAfter(_) => Self::Primaries(Merge::Same),
         }
     }
 }
 
+fn key_after<'f>(words: &[&str], frame: &Frame<'f>) -> Option<&'f [u8]> {
+    let given = frame.get(1)?;
+    let has_key = words
+        .iter()
+        .any(|word| given.eq_ignore_ascii_case(word.as_bytes()));
+    has_key.then(|| frame.get(2))?
+}
+
 /// Returns the slot of a command's first key or of its cursor. The owner checks the other keys.
 pub(crate) fn first_slot(entry: &CommandEntry, frame: &Frame<'_>) -> Option<u16> {
-    if entry.spec.keys.is_empty() {
-        if Placement::of(entry) != Placement::Scan {
-            return None;
+    match entry.spec.scope {
+        Scope::Cursor => {
+            // The cursor follows the name, which has two words for a subcommand.
+            let cursor = frame.get(entry.spec.name.split('|').count());
+            return cursor.map(|cursor| SlotCursor::parse(cursor).slot);
         }
-        // The cursor follows the name, which has two words for a subcommand.
-        let cursor = frame.get(entry.spec.name.split('|').count());
-        return cursor.map(|cursor| SlotCursor::parse(cursor).slot);
+        Scope::KeyAfter(words) => return key_after(words, frame).map(key_slot),
+        Scope::Implied => {}
+        Scope::AnyPrimary | Scope::Primaries(_) | Scope::Nodes | Scope::OneNode => return None,
     }
     let mut keys = KeyRefs::new();
     // The command's handler reports malformed arguments.
     let _malformed = find_keys(entry.spec, frame, &mut keys);
     keys.first().map(|key| key_slot(frame.arg(key.index as usize)))
+}
+
+/// Returns the source of the script that a command adds to the cache.
+pub(crate) fn script_source<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> Option<&'f [u8]> {
+    if entry.spec.name == "script|load" {
+        return frame.get(2);
+    }
+    let has_source = runs_script(entry) && !entry.is_any(Flags::CALLS_DIGEST | Flags::CALLS_FUNCTION);
+    has_source.then(|| frame.get(1))?
 }
 
 /// Returns `true` if a request may be sent again after its guest was lost. It must then either be harmless, or get a

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_acl::{Account, User};
 use holdfast_cluster_state::state::is_deleted_user;
-use holdfast_engine::client::{Names, flag};
+use holdfast_engine::client::flag;
 use holdfast_engine::session::{Replies, Session};
 use holdfast_engine::tracking::{self, TrackingOptions};
 use holdfast_engine::{Engine, acl};
@@ -163,12 +163,13 @@ impl Profile<'_> {
             ModuleStyle::Redis
         };
         session.replies = Replies::On;
-        *client.names.lock() = Names {
-            name: self.name.to_owned(),
-            user: String::new(),
-            lib_name: self.lib_name.to_owned(),
-            lib_ver: self.lib_ver.to_owned(),
-        };
+        let mut names = client.names.lock();
+        (names.name, names.lib_name, names.lib_ver) = (
+            self.name.to_owned(),
+            self.lib_name.to_owned(),
+            self.lib_ver.to_owned(),
+        );
+        drop(names);
         client.set_flag(COPIED_FLAGS & !self.flags, false);
         client.set_flag(COPIED_FLAGS & self.flags, true);
         client.capabilities.store(self.capabilities, Ordering::Relaxed);

@@ -8,6 +8,7 @@
 //! commands  splits a command, combines the replies     participant  reads and commits this node's parts
 //! script    runs a script on a thread of its own       probes       reports keys that a blocked request can use
 //! blocked   waits until a key is ready                 messages     what the nodes send to each other
+//!                                                      publishing   sends Pub/Sub messages to the owner of slot 0
 //! ```
 //!
 //! Must not know: the entry node, the framing of a guest's channel.
@@ -20,6 +21,7 @@ pub(crate) mod messages;
 mod participant;
 mod peers;
 mod probes;
+mod publishing;
 pub(crate) mod request;
 mod script;
 mod service;
@@ -29,10 +31,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::reserve;
 use holdfast_cluster_transactions::{GroupId, Target};
 use holdfast_engine::worker::Worker;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 
 pub use service::STEPS as TRANSACTION_STEPS;
 pub(crate) use service::run as run_service;
@@ -42,6 +46,12 @@ use crate::mux::Channel;
 
 /// Maximum size of the holds and commands on one node, of one message, and of a transaction's effects, in bytes.
 const MAX_BYTES: usize = 256 << 20;
+
+/// Returns the size that the commands, effects or replies of one request may have now, in bytes. They exist about four
+/// times on their way, and a request may take half of what is left of the reserve.
+fn max_request_bytes() -> usize {
+    (reserve::room() / 8).clamp(MIN_SHARE_BYTES, MAX_BYTES as u64) as usize
+}
 /// Maximum number of scripts that this node runs as transactions at the same time. Each occupies a thread.
 const MAX_SCRIPTS: usize = 64;
 /// Maximum number of keys whose waiting times are kept.
@@ -53,7 +63,7 @@ pub(crate) struct Transactions {
     /// The requests that wait to be merged, by their first key. A key is present while a request for it is running.
     merging: Mutex<HashMap<Bytes, request::Backlog>>,
     /// The blocked requests, by the id of their wait.
-    blocked: Mutex<HashMap<u64, Arc<Notify>>>,
+    blocked: Mutex<HashMap<u64, Arc<blocked::BlockedRequest>>>,
     scripts: Arc<Semaphore>,
     counters: Counters,
     /// The total time that requests have waited for each key, in ms.
@@ -65,6 +75,7 @@ pub(crate) enum Input {
     /// Another primary has opened a channel.
     Accept(Channel),
     Send(GroupId, messages::Body),
+    Publish(publishing::Publication),
 }
 
 #[derive(Default)]
@@ -158,6 +169,14 @@ impl Forwarding {
             failed: read(&counters.failed),
             waited_ms: read(&counters.waited_ms),
         }
+    }
+
+    /// Ends the wait of the client with this id, if this node runs its command that is blocked on several nodes. The client
+    /// gets `error`, or else the reply of a timeout. Returns `false` if there is no such command.
+    pub fn unblock(&self, client: u64, error: Option<&'static str>) -> bool {
+        let blocked = self.transactions.blocked.lock();
+        let request = blocked.values().find(|request| request.client == client);
+        request.is_some_and(|request| request.unblock(error))
     }
 
     /// Returns the keys for which requests have waited on this node, each with the total time in ms, longest first.

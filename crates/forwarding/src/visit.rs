@@ -18,12 +18,13 @@ use holdfast_acl::Account;
 use holdfast_base_net::stream::ClientStream;
 use holdfast_cluster_state::{Feature, NodeId};
 use holdfast_engine::client::Client;
+use holdfast_engine::wait::WaitReason;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::links::{self, NoLink};
+use crate::links::{self, NoLink, RECONNECT_DELAY};
 use crate::mux::{Channel, ChannelStream, Link};
 use crate::profile::Login;
 use crate::{Forwarding, wire};
@@ -34,7 +35,6 @@ pub(crate) const OPENING: &[u8] = b"visit";
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(4);
 /// A visit waits this long for a link whose last connection attempt has failed, because that attempt may be old.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
-const LINK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum size of an encoded [`Visitor`], in bytes.
 const MAX_VISITOR_BYTES: u32 = 16 << 20;
 
@@ -139,13 +139,14 @@ async fn open(
 
 async fn link(forwarding: &Arc<Forwarding>, node: NodeId, lane: usize) -> Result<Arc<Link>, String> {
     let start = Instant::now();
-    loop {
-        match links::get(forwarding, node, lane) {
-            Ok(link) => return Ok(link),
-            Err(NoLink::Failed(why)) if start.elapsed() > RECONNECT_TIME => return Err(why.to_string()),
-            Err(NoLink::Failed(_) | NoLink::Connecting) => sleep(LINK_POLL_INTERVAL).await,
-        }
-    }
+    let attempt = || match links::get(forwarding, node, lane) {
+        Ok(link) => Ok(Ok(link)),
+        Err(NoLink::Failed(why)) if start.elapsed() > RECONNECT_TIME => Ok(Err(why.to_string())),
+        Err(NoLink::Failed(_)) => Err(WaitReason::Cluster.at_most(RECONNECT_DELAY.as_millis() as u64)),
+        Err(NoLink::Connecting) => Err(WaitReason::Cluster.until_woken()),
+    };
+    let link = forwarding.engine.retry_until(None, attempt).await;
+    link.unwrap_or_else(|| Err("this node is shutting down".to_owned()))
 }
 
 /// Serves a channel that another node has opened for its console, on event loop number `lane`.

@@ -32,6 +32,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Appendfsync;
 use holdfast_engine::gate;
+use holdfast_engine::memory::Share;
 use holdfast_engine::throttle::Cause;
 use holdfast_persistence_files::aof::{AofDir, AofDirError};
 use holdfast_persistence_files::fs::{Fs, WriteFile};
@@ -583,8 +584,8 @@ impl Aof {
     /// Throttles client writes while too much data is waiting for the disk.
     pub fn balance(&self, persistence: &Persistence) {
         let behind = self.behind(persistence);
-        let on = behind > MAX_UNSYNCED_BYTES
-            || (behind > MAX_UNSYNCED_BYTES / 2 && persistence.engine.throttle.is_on());
+        let limit = MAX_UNSYNCED_BYTES.min(persistence.engine.share(Share::Log));
+        let on = behind > limit || (behind > limit / 2 && persistence.engine.throttle.is_on());
         persistence
             .engine
             .throttle

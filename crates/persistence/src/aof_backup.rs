@@ -15,15 +15,13 @@ mod job;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use holdfast_engine::Engine;
 use holdfast_engine::{crash, memory};
 use holdfast_replication_log::LogReader;
 use parking_lot::{Condvar, Mutex};
 
 use self::job::BackupFiles;
 use crate::Persistence;
-
-/// A backup fails if the log that it has yet to write exceeds this fraction of the process's memory limit.
-const MAX_LAG_DIVISOR: u64 = 8;
 
 /// The backup of one server.
 #[derive(Debug, Default)]
@@ -99,9 +97,9 @@ impl AofBackup {
     }
 
     /// Fails a backup whose disk is too slow for the writers. Runs on every tick.
-    pub fn cron(&self) {
+    pub fn cron(&self, engine: &Engine) {
         let lag_bytes = self.shared.lock().reader.as_ref().map(LogReader::behind);
-        if lag_bytes.is_some_and(|bytes| bytes > memory::process_limit() / MAX_LAG_DIVISOR) {
+        if lag_bytes.is_some_and(|bytes| bytes > engine.share(memory::Share::Log)) {
             self.fail("the disk is too slow for the writes");
         }
     }

@@ -134,7 +134,8 @@ impl Images {
 /// Returns the memory limit for old values kept for a snapshot (`snapshot-buffer-limit`), in bytes.
 pub fn limit(persistence: &Persistence) -> u64 {
     match persistence.engine.config.snapshot_buffer_limit() {
-        0 => DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR,
+        0 => (DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR)
+            .min(persistence.engine.share(memory::Share::Snapshot)),
         bytes => bytes,
     }
 }

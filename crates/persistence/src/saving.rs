@@ -301,8 +301,10 @@ pub fn cron(persistence: &Arc<Persistence>) {
     let changes = changes(persistence);
     let since_save = seconds_since(&saving.saved_at_ms);
     let may_retry = !saving.last_failed() || seconds_since(&saving.tried_at_ms) > RETRY_DELAY_S;
-    // A save reads all values from disk, so saves may take only a tenth of the time.
-    let has_rested = !persistence.engine.cold.tier.has_disk() || since_save >= 9 * saving.last_duration_s();
+    // A save reads all values from disk, so saves may take only a tenth of the time, even those that fail.
+    let has_rested = !persistence.engine.cold.tier.has_disk()
+        || since_save.min(seconds_since(&saving.tried_at_ms) - saving.last_duration_s())
+            >= 9 * saving.last_duration_s();
     let due = persistence
         .engine
         .config

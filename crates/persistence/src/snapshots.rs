@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_engine::definitions::{DEFINITIONS_AUX_FIELD, GRAPH_AUX_FIELD};
 use holdfast_engine::transactions::records::RECORDS_AUX_FIELD;
-use holdfast_engine::{REDIS_VERSION, VERSION, memory};
+use holdfast_engine::{REDIS_VERSION, VERSION};
 use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::RdbFormat;
 use holdfast_rdb::envelope::Codec;
@@ -136,7 +136,6 @@ impl Snapshots {
         is_obsolete: impl Fn() -> bool,
     ) -> Option<Claim> {
         let me = std::thread::current().id();
-        memory::publish();
         let mut queue = self.queue.lock();
         match position {
             QueuePosition::Last => queue.waiting.push_back(me),
@@ -389,12 +388,10 @@ pub fn begin_file(
         "ctime",
         (persistence.engine.now_ms() / 1000).to_string().as_bytes(),
     );
-    // Leave out the large buffers, because a replica uses this figure to decide whether the data can fit.
-    let extent = persistence.engine.log.extent();
-    let buffers = persistence.engine.uncounted_bytes() + extent.stored().saturating_sub(extent.held);
+    // A replica uses this figure to decide whether the data can fit.
     file.aux(
         "used-mem",
-        memory::used().saturating_sub(buffers).to_string().as_bytes(),
+        holdfast_base_memory::data::total().to_string().as_bytes(),
     );
     // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
     // position for a partial resync. Redis 7.0.15 omits it too. A cluster also needs the position to compare copies.
@@ -459,7 +456,6 @@ impl Watcher for Progress<'_> {
         snapshots.log_progress(done);
         snapshots.images.note_scan(self.0);
         // The scan frees old values, which would count toward `maxmemory` until they are published.
-        memory::publish();
         !snapshots.cancelled.load(Ordering::Relaxed)
     }
 

@@ -6,6 +6,8 @@
 //!   111ooooo llllllll oooooooo           copy of l+9 (9..=264) bytes
 //! ```
 
+use holdfast_base_memory::request::checkpoint_before;
+
 /// Maximum length of a literal run, in bytes.
 const MAX_LITERAL_BYTES: usize = 32;
 /// Maximum length of a back-reference, in bytes.
@@ -133,6 +135,7 @@ fn put_copy(out: &mut Vec<u8>, offset: usize, len: usize) {
 /// Decompresses `input` to exactly `len` bytes. The caller must have checked `len` against [`max_decompressed_len`].
 /// Returns `None` if the input is not valid LZF or decompresses to a different length.
 pub(crate) fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
+    checkpoint_before(len);
     let mut out = Vec::with_capacity(len);
     let mut rest = input;
     while let Some((&control, tail)) = rest.split_first() {

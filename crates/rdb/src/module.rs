@@ -164,6 +164,17 @@ impl ModuleWriter<'_, '_> {
         self.0.string(bytes)
     }
 
+    /// Writes `pieces`, which have `len` bytes in all, as one string without compression.
+    pub fn string_from_pieces(
+        &mut self,
+        len: usize,
+        mut pieces: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> io::Result<()> {
+        self.0.len(OPCODE_STRING)?;
+        self.0.len(len as u64)?;
+        pieces.try_for_each(|piece| self.0.raw(piece.as_ref()))
+    }
+
     /// Writes the end opcode.
     pub fn end(&mut self) -> io::Result<()> {
         self.0.len(OPCODE_END)

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
+use holdfast_base_memory::data::DataBytes;
 use holdfast_storage::cold::{CoolNode, LONG_VALUE_BYTES};
 use holdfast_storage::encoding::entry::MAX_INLINE_BYTES;
 use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
@@ -88,10 +89,20 @@ pub(crate) fn read_cooling(
     cool: Option<&mut CoolNode<'_>>,
 ) -> Result<Value, RdbError> {
     let mut bytes = 0;
+    // The value is in no table yet, but `cool` must see that it fills memory.
+    let mut hot = DataBytes::default();
     let mut once_long = cool.map(|cool| {
         move |node: ValueRef<'_>| {
             bytes += node.estimated_bytes();
-            (bytes > LONG_VALUE_BYTES).then(|| cool(node))?
+            let cold = if bytes > LONG_VALUE_BYTES {
+                cool(node)
+            } else {
+                None
+            };
+            if cold.is_none() {
+                hot.change(0, node.estimated_bytes());
+            }
+            cold
         }
     });
     let cool = once_long.as_mut().map(|cool| cool as &mut CoolNode<'_>);

@@ -94,8 +94,6 @@ pub struct ReplicationLog {
     /// Copies of the values in [`Extent`], for threads that do not lock the log.
     first: Padded<AtomicU64>,
     held: Padded<AtomicU64>,
-    /// See [`Self::staging_bytes`].
-    staging_bytes: Padded<AtomicU64>,
     keep: AtomicUsize,
     /// True if the log retains blocks beyond the backlog size because a reader still needs them.
     holding: Padded<AtomicBool>,
@@ -164,7 +162,7 @@ impl ReplicationLog {
             unchanged_to: AtomicU64::new(0),
             first: Padded::default(),
             held: Padded::default(),
-            staging_bytes: Padded::default(),
+
             keep: AtomicUsize::new(keep),
             holding: Padded::default(),
             asleep: Padded::default(),
@@ -309,12 +307,6 @@ impl ReplicationLog {
             keep: self.keep.load(Ordering::Relaxed),
             held: self.held_bytes(),
         }
-    }
-
-    /// Returns the memory of the writers' buffers when the log was last trimmed, in bytes.
-    #[inline]
-    pub fn staging_bytes(&self) -> u64 {
-        self.staging_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns [`Extent::held`]. Every write may call this, because it does not read the end offset, which all writers
@@ -488,10 +480,6 @@ impl ReplicationLog {
         self.holding.store(holding, Ordering::Relaxed);
         self.first.store(first, Ordering::Release);
         let held = (inner.end() - first).saturating_sub(inner.keep as u64 + BLOCK as u64);
-        let staging_bytes = inner.staging.memory() as u64;
-        if staging_bytes != self.staging_bytes() {
-            self.staging_bytes.store(staging_bytes, Ordering::Relaxed);
-        }
         if held != self.held_bytes() {
             self.held.store(held, Ordering::Relaxed);
         }

@@ -14,12 +14,12 @@
 //! GETACK. It steps down only while all shards are locked, so the target cannot miss a write.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
-use holdfast_engine::WritePause;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 
@@ -70,8 +70,8 @@ pub struct Failover {
     attempt: Mutex<u64>,
     /// Number of times the target has been asked to take over.
     request_count: AtomicU64,
-    /// True while CLUSTER FAILOVER forbids appending to the replication log.
-    is_log_frozen: AtomicBool,
+    /// `Some` while a failover is running.
+    stop: Mutex<Option<WriteStop>>,
 }
 
 /// The error that a primary returns for `PSYNC ... FAILOVER`.
@@ -95,16 +95,6 @@ impl Failover {
             self.request_count.fetch_add(1, Ordering::Relaxed);
         }
         asks
-    }
-
-    /// Forbids or allows appending to the replication log, for CLUSTER FAILOVER.
-    pub fn set_log_frozen(&self, on: bool) {
-        self.is_log_frozen.store(on, Ordering::Release);
-    }
-
-    /// Returns `true` while CLUSTER FAILOVER forbids appending to the replication log.
-    pub fn is_log_frozen(&self) -> bool {
-        self.is_log_frozen.load(Ordering::Acquire)
     }
 
     /// Returns `true` while a FAILOVER is running, during which the log should not grow.
@@ -151,7 +141,7 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
     let number = *attempt;
     failover.request_count.store(0, Ordering::Relaxed);
     failover.set(FailoverState::WaitingForSync);
-    replication.engine.set_write_pause(WritePause::Failover, true);
+    *failover.stop.lock() = Some(WriteStop::paused(&replication.engine, StopCause::Failover));
     drop(attempt);
     let thread = {
         let replication = Arc::clone(replication);
@@ -198,7 +188,7 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     }
     *failover.attempt.lock() += 1;
     failover.set(FailoverState::None);
-    replication.engine.set_write_pause(WritePause::Failover, false);
+    *failover.stop.lock() = None;
     tracing::info!("Failover completed: the target is the primary now.");
 }
 
@@ -213,7 +203,7 @@ fn end(replication: &Arc<Replication>, why: &str) {
         replica::unfollow(replication, &mut all, &functions);
     }
     failover.set(FailoverState::None);
-    replication.engine.set_write_pause(WritePause::Failover, false);
+    *failover.stop.lock() = None;
     drop(attempt);
     replication.primary.progress.notify();
     tracing::warn!("Aborting failover: {why}");

@@ -220,12 +220,12 @@ impl Replication {
     }
 
     /// Appends commands that change no data, such as GETACK or PUBLISH, to the log. This also works during FAILOVER,
-    /// which then waits for the replica to receive these commands. It stops working once FAILOVER has frozen the log.
+    /// which then waits for the replica to receive these commands. It does not work during CLUSTER FAILOVER.
     pub fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow = state.role == ConfiguredRole::Primary
             && !state.is_shutting_down
-            && !self.failover.is_log_frozen();
+            && !self.engine.write_stops.has_cluster_failover();
         may_grow.then(|| self.engine.log.append_control(commands))
     }
 

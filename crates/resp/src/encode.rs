@@ -9,61 +9,17 @@
 mod tests;
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use holdfast_base_memory::request::{self, Refused};
 
 use crate::number::format_double;
 use crate::style::ModuleStyle;
 
 /// [`Reply::bulk_shared`] copies a string that has fewer bytes than this.
 const MIN_SHARED_BYTES: usize = 16 << 10;
-/// A reply reserves memory from its [`ReplyPool`] in steps of this many bytes. The first step is free.
-const RESERVATION_BYTES: usize = 1 << 20;
-
-/// A limit for the large replies that several threads build at the same time.
-#[derive(Debug, Default)]
-pub struct ReplyPool {
-    limit: AtomicUsize,
-    reserved: AtomicUsize,
-}
-
-impl ReplyPool {
-    /// Sets the limit for all replies together, in bytes.
-    pub fn set_limit(&self, bytes: usize) {
-        self.limit.store(bytes, Ordering::Relaxed);
-    }
-
-    fn reserve(&self, bytes: usize) -> bool {
-        let limit = self.limit.load(Ordering::Relaxed);
-        let add = |reserved: usize| reserved.checked_add(bytes).filter(|sum| *sum <= limit);
-        self.reserved
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
-            .is_ok()
-    }
-}
-
-/// The bytes that one reply has reserved.
-#[derive(Debug)]
-struct Reservation {
-    pool: Arc<ReplyPool>,
-    bytes: usize,
-}
-
-impl Reservation {
-    fn release(&mut self) {
-        self.pool
-            .reserved
-            .fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.release();
-    }
-}
+/// A growing reply is measured each time it passes a multiple of this many bytes.
+const MEASURING_STEP_BYTES: usize = 1 << 20;
 
 /// The version of the protocol that a client speaks, chosen with HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,10 +75,13 @@ pub struct Reply {
     pub library_style: ModuleStyle,
     /// Buffer size limit, in bytes. See [`Reply::set_limit`].
     limit: usize,
-    /// The buffer size up to which neither `limit` nor the pool needs a check.
+    /// The buffer size up to which no check is needed.
     unchecked: usize,
-    reservation: Option<Reservation>,
+    /// See [`Reply::measure`].
+    max_measured_bytes: Option<usize>,
     is_cut: bool,
+    /// Set if the reply was cut because memory is short.
+    refusal: Option<Refused>,
 }
 
 impl Default for Reply {
@@ -143,8 +102,9 @@ impl Reply {
             proto,
             library_style: ModuleStyle::Redis,
             limit: usize::MAX,
-            unchecked: RESERVATION_BYTES,
-            reservation: None,
+            unchecked: MEASURING_STEP_BYTES,
+            max_measured_bytes: None,
+            refusal: None,
             is_cut: false,
         }
     }
@@ -154,28 +114,38 @@ impl Reply {
     #[inline]
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
-        self.unchecked = bytes.min(RESERVATION_BYTES);
+        self.unchecked = bytes.min(MEASURING_STEP_BYTES);
     }
 
-    /// Also limits the buffer by `pool`. Call [`Reply::release`] whenever the buffer has been sent.
-    pub fn with_pool(mut self, pool: Arc<ReplyPool>) -> Self {
-        self.reservation = Some(Reservation { pool, bytes: 0 });
-        self
+    /// Makes the reply count toward the memory of this thread's request, and limits it to `max_bytes`. A reply that needs more
+    /// ends the request if that is [`request::refusable`]. Otherwise it is truncated.
+    pub fn measure(&mut self, max_bytes: usize) {
+        self.max_measured_bytes = Some(max_bytes);
+    }
+
+    /// Returns the limit that [`Reply::measure`] has set, in bytes.
+    pub fn max_measured_bytes(&self) -> Option<usize> {
+        self.max_measured_bytes
+    }
+
+    /// Returns why the reply was truncated, if the reason is a lack of memory.
+    pub fn refusal(&self) -> Option<Refused> {
+        self.refusal.filter(|_| self.is_cut)
+    }
+
+    /// Like [`Reply::truncate_to`] for a reply that has grown too large. Frees the memory, and forgets a truncation, which
+    /// must have happened after `mark`.
+    pub fn abandon(&mut self, mark: ReplyMark) {
+        self.truncate_to(mark);
+        self.buf.shrink_to(MEASURING_STEP_BYTES / 16);
+        self.is_cut = false;
+        self.set_limit(self.limit);
     }
 
     /// Lets [`Reply::bulk_shared`] skip its copy. The owner must then read the reply with [`Reply::slices`] instead of
     /// [`Reply::as_bytes`].
     pub fn enable_sharing(&mut self) {
         self.may_share = true;
-    }
-
-    /// Returns the reserved memory to the pool.
-    #[inline]
-    pub fn release(&mut self) {
-        if let Some(reservation) = self.reservation.as_mut().filter(|r| r.bytes > 0) {
-            reservation.release();
-            self.set_limit(self.limit);
-        }
     }
 
     /// Returns `true` if the reply is truncated, and clears that flag. A reply is truncated when a string does not fit
@@ -198,18 +168,22 @@ impl Reply {
 
     #[cold]
     fn make_room(&mut self, size: usize) -> bool {
-        let allowed = size.next_multiple_of(RESERVATION_BYTES);
-        self.is_cut |= size > self.limit;
-        if let Some(reservation) = self.reservation.as_mut().filter(|_| !self.is_cut) {
-            let missing = (allowed - RESERVATION_BYTES).saturating_sub(reservation.bytes);
-            if reservation.pool.reserve(missing) {
-                reservation.bytes += missing;
-            } else {
-                self.is_cut = true;
-            }
+        if !self.is_cut {
+            self.refusal = self
+                .max_measured_bytes
+                .filter(|_| size <= self.limit)
+                .and_then(|max_bytes| match size > max_bytes {
+                    true => Some(Refused {
+                        limit_bytes: max_bytes as u64,
+                    }),
+                    // Shared strings are copied too if the socket does not accept them.
+                    false => request::check(size - self.buf.len()).err(),
+                });
+            self.refusal.inspect(|refused| request::refuse(*refused));
+            self.is_cut = size > self.limit || self.refusal.is_some();
         }
         if !self.is_cut {
-            self.unchecked = allowed.min(self.limit);
+            self.unchecked = size.next_multiple_of(MEASURING_STEP_BYTES).min(self.limit);
         }
         !self.is_cut
     }

@@ -26,7 +26,7 @@ mod value;
 pub use decode::{
     BigRead, CommandDecoder, DecodeLimits, DecodeScratch, Frame, OwnedFrame, ProtocolError, split_args,
 };
-pub use encode::{Deferred, Proto, Reply, ReplyMark, ReplyPool, encode_command};
+pub use encode::{Deferred, Proto, Reply, ReplyMark, encode_command};
 pub use escape::escape;
 pub use number::{format_double, parse_i64};
 pub use style::ModuleStyle;

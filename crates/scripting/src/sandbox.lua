@@ -198,14 +198,41 @@ tables.setreadonly = nil
 -- Sorting can take quadratic time. Large sorts use a comparison function written in Lua, so the hook can abort them.
 local LONG_TABLE = 10000
 local function is_less(a, b) return a < b end
+-- Raises the error of a built-in function for a wrong first argument, at the place where the script has called it.
+local function not_a_table(name, ...)
+  local got = select("#", ...) == 0 and "no value" or type((...))
+  error("bad argument #1 to '" .. name .. "' (table expected, got " .. got .. ")", 3)
+end
 tables.sort = function(...)
   local t, order = ...
-  if type(t) ~= "table" then
-    local got = select("#", ...) == 0 and "no value" or type(t)
-    error("bad argument #1 to 'sort' (table expected, got " .. got .. ")", 2)
-  end
+  if type(t) ~= "table" then not_a_table("sort", ...) end
   if order == nil and #t > LONG_TABLE then return sort(t, is_less) end
   return sort(...)
+end
+
+-- Inserting or removing moves all later elements in one instruction, so the hook would run too seldom.
+local insert, remove = table.insert, table.remove
+local function before_moving(name, t, position)
+  local at = tonumber(position)
+  if not at then error("bad argument #2 to '" .. name .. "' (number expected, got " .. type(position) .. ")", 3) end
+  if not (at > #t - LONG_TABLE) then tick() end
+  return at
+end
+tables.insert = function(...)
+  local count, t, position = select("#", ...), ...
+  if type(t) ~= "table" then not_a_table("insert", ...) end
+  if count ~= 2 then
+    if count ~= 3 then error("wrong number of arguments to 'insert'", 2) end
+    local at = before_moving("insert", t, position)
+    if not (at > -LONG_TABLE and at < 2 ^ 31) then error("bad argument #2 to 'insert' (position out of bounds)", 2) end
+  end
+  insert(...)
+end
+tables.remove = function(...)
+  local t, position = ...
+  if type(t) ~= "table" then not_a_table("remove", ...) end
+  if position ~= nil then before_moving("remove", t, position) end
+  return remove(t, position)
 end
 
 local strings = copy(string)

@@ -1,6 +1,7 @@
 //! A Lua state for compiling and running scripts. It also holds the loaded library functions. Each worker thread has
 //! its own Lua state.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt;
 use std::rc::Rc;
@@ -22,9 +23,8 @@ use crate::{result, values};
 /// microseconds. The interval is this short because some instructions take milliseconds, such as concatenating long
 /// strings.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
-/// Garbage collection threshold, in bytes. If the Lua state uses more memory than this after a script has run, garbage
-/// is collected immediately.
-const GC_THRESHOLD_BYTES: usize = 16 << 20;
+/// Garbage is collected after a script if the Lua state has grown by this many bytes since the last time, and has doubled.
+const GC_THRESHOLD_BYTES: usize = 2 << 20;
 /// Length threshold for long scripts, in bytes. Scripts up to this length are compiled in one step. Longer scripts are
 /// compiled piece by piece, under a time limit.
 const LONG_SOURCE_BYTES: usize = 64 << 10;
@@ -52,6 +52,8 @@ pub struct Vm {
     set_loading: Function,
     forget_arguments: Function,
     compile: Function,
+    /// The size of the state after the last call of [`Self::collect_large_garbage`] that has collected.
+    live_bytes: Cell<usize>,
     functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
     /// Version of the server's function libraries that this Lua state has loaded.
     pub functions_version: u64,
@@ -133,6 +135,7 @@ impl Vm {
             move |lua, _| s.tick(lua).map(|()| VmState::Continue),
         )?;
         Ok(Self {
+            live_bytes: Cell::new(0),
             function_env: made.get("function_env")?,
             run: made.get("run")?,
             call: made.get("call")?,
@@ -256,9 +259,11 @@ impl Vm {
     /// Frees the garbage if the state is large, including the last script's arguments. They would otherwise count toward
     /// the memory limit of the next script.
     pub fn collect_large_garbage(&self) {
-        if self.lua.used_memory() > GC_THRESHOLD_BYTES {
+        let (used, live) = (self.lua.used_memory(), self.live_bytes.get());
+        if used > live + live.max(GC_THRESHOLD_BYTES) {
             let _cannot_fail = self.forget_arguments.call::<()>(());
             let _pending_error = self.lua.gc_collect();
+            self.live_bytes.set(self.lua.used_memory());
         }
     }
 

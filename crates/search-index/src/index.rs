@@ -71,6 +71,21 @@ pub struct IndexStats {
     pub position_bytes: u64,
 }
 
+impl IndexStats {
+    /// Returns the size of the whole index, in bytes.
+    pub fn total_bytes(&self) -> u64 {
+        let parts = [
+            self.document_bytes,
+            self.text_bytes,
+            self.tag_bytes,
+            self.numeric_bytes,
+            self.sortable_bytes,
+            self.vector_bytes,
+        ];
+        parts.into_iter().fold(0, u64::saturating_add)
+    }
+}
+
 impl SearchIndex {
     /// Creates an empty index with at least one partition.
     pub fn new(definition: Arc<IndexDefinition>, partitions: usize) -> Self {
@@ -195,6 +210,13 @@ impl SearchIndex {
             partition.add_to_stats(&mut stats);
         }
         stats
+    }
+
+    /// Takes the index out of the count of data, because it is about to be freed.
+    pub fn uncount(&self) {
+        self.partitions
+            .iter()
+            .for_each(|partition| partition.write(PartitionContent::uncount));
     }
 
     fn partition(&self, slot: u16) -> &SharedPartition {

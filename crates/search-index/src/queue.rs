@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_search_query::schema::IndexDefinition;
 use parking_lot::{Condvar, Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use smallvec::SmallVec;
@@ -54,8 +53,6 @@ pub(crate) struct SharedPartition {
 struct ChangeQueue {
     /// Each change with the version of its commit.
     changes: VecDeque<(u64, IndexChange)>,
-    /// Keeps the changes from evicting keys, because only a slow query makes them pile up.
-    charge: MemoryCharge,
 }
 
 /// Decrements `running_queries` when dropped, even if the query panics.
@@ -65,7 +62,7 @@ impl SharedPartition {
     pub(crate) fn new(definition: &Arc<IndexDefinition>, versions: &Arc<IndexVersions>) -> Self {
         Self {
             definition: RwLock::new(Arc::clone(definition)),
-            content: RwLock::new(PartitionContent::new(Arc::clone(definition))),
+            content: RwLock::new(PartitionContent::counted(Arc::clone(definition))),
             queue: Mutex::default(),
             queued_bytes: AtomicUsize::new(0),
             max_queued_bytes: AtomicUsize::new(MAX_QUEUE_BYTES),
@@ -192,6 +189,7 @@ impl SharedPartition {
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut PartitionContent) -> T) -> T {
         let mut content = self.content.write();
         let result = change(&mut content);
+        content.recount();
         RwLockWriteGuard::unlock_fair(content);
         result
     }
@@ -207,7 +205,10 @@ impl SharedPartition {
         self.running_queries.fetch_add(1, Ordering::Relaxed);
         let _running = RunningQueryGuard(&self.running_queries);
         let prepared = prepare(&content)?;
-        apply(&mut RwLockUpgradableReadGuard::upgrade(content), prepared)
+        let mut content = RwLockUpgradableReadGuard::upgrade(content);
+        let result = apply(&mut content, prepared);
+        content.recount();
+        result
     }
 
     pub(crate) fn add_to_stats(&self, stats: &mut IndexStats) {
@@ -240,8 +241,7 @@ impl SharedPartition {
         // A commit that began before the view was opened overtakes the changes that the view holds.
         let position = queue.changes.partition_point(|(other, _)| *other <= version);
         queue.changes.insert(position, (version, change));
-        let total = self.queued_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        queue.charge.set(total as u64);
+        self.queued_bytes.fetch_add(bytes, Ordering::AcqRel);
     }
 
     /// Removes the oldest change, unless the open view holds it.
@@ -255,7 +255,7 @@ impl SharedPartition {
             queue.changes.shrink_to(16);
         }
         self.queued_bytes.fetch_sub(change.bytes(), Ordering::AcqRel);
-        queue.charge.set(self.queued_bytes() as u64);
+
         Some(change)
     }
 

@@ -13,10 +13,10 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use holdfast_engine::Engine;
 use holdfast_engine::cold::command::read_keys;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
-use holdfast_engine::{Engine, memory};
 use holdfast_search_index::RestoreStep;
 use holdfast_storage::cold::{ColdError, ColdRef};
 use holdfast_storage::keyspace::Locked;
@@ -87,9 +87,7 @@ pub(crate) fn assist(engine: &Engine, catalog: &SearchCatalog, index: &LiveIndex
             && (is_small || !index.documents().is_restoring(partition))
             && !is_memory_full(engine, maxmemory)
             && step(engine, catalog, index, partition, held) == JobProgress::Running
-        {
-            memory::publish();
-        }
+        {}
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use holdfast_engine::Engine;
-use holdfast_search_index::{IndexStats, SearchIndex};
+use holdfast_search_index::SearchIndex;
 use holdfast_search_query::schema::IndexDefinition;
 use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
@@ -88,7 +88,8 @@ impl Drop for IndexContents {
     /// Frees the documents on the `reclaim` thread, because this may run on a worker thread, which must not stall.
     fn drop(&mut self) {
         if let (Some(documents), Some(engine)) = (self.documents.take(), self.engine.upgrade()) {
-            let bytes = total_bytes(&documents.stats()) as usize;
+            documents.uncount();
+            let bytes = documents.stats().total_bytes() as usize;
             engine
                 .reclaim
                 .free_in_background(vec![Garbage::Other(Box::new(documents), bytes)]);
@@ -99,18 +100,4 @@ impl Drop for IndexContents {
 /// Returns the number of partitions of each index. It is a power of two, so all keys of a shard share a partition.
 pub(crate) fn partition_count(engine: &Engine) -> usize {
     engine.rows.io_threads.next_power_of_two().min(MAX_PARTITIONS)
-}
-
-/// Returns the memory usage of an index in bytes.
-pub(crate) fn total_bytes(stats: &IndexStats) -> u64 {
-    [
-        stats.document_bytes,
-        stats.text_bytes,
-        stats.tag_bytes,
-        stats.numeric_bytes,
-        stats.sortable_bytes,
-        stats.vector_bytes,
-    ]
-    .into_iter()
-    .fold(0, u64::saturating_add)
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_engine::cold::command::read_keys;
 use holdfast_engine::execute;
+use holdfast_engine::execute::Removable;
 use holdfast_engine::worker::Worker;
 use holdfast_search_index::SourceDocument;
 use holdfast_storage::cold::ColdError;
@@ -36,6 +37,9 @@ pub enum DeletionInterrupted {
     /// A value cannot be read from disk, so it is unknown whether the index covers its key. The other keys are deleted.
     #[error("{0}. The index was dropped, but such keys were not deleted")]
     Unreadable(ColdError),
+    /// A transaction over nodes holds some keys, and the caller cannot wait. The other keys are deleted.
+    #[error("ERR The index was dropped, but keys that another transaction is using were not deleted")]
+    Held,
 }
 
 /// The progress of deleting the keys of one index.
@@ -73,11 +77,20 @@ impl KeyDeletion {
         locked: &mut Locked<'_>,
         w: &mut Worker,
     ) -> Result<(), DeletionInterrupted> {
+        let mut skips_held = false;
         while self.cursor.shard.is_some() {
             let keys = self.next_keys(locked);
             let keys = self.keep_indexed(keys, w);
-            self.delete(&keys, locked, w);
+            let removable: Vec<_> = keys
+                .iter()
+                .filter_map(|key| Removable::check(&w.engine, locked, key))
+                .collect();
+            skips_held |= removable.len() < keys.len();
+            self.delete(&removable, locked, w);
             self.cursor.advance();
+        }
+        if skips_held {
+            return Err(DeletionInterrupted::Held);
         }
         self.result()
     }
@@ -113,11 +126,12 @@ impl KeyDeletion {
     }
 
     /// Deletes the keys that the index still covers. A client may have replaced a key since the index was dropped.
-    fn delete(&mut self, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker) {
+    fn delete(&mut self, keys: &[Removable<'_>], locked: &mut Locked<'_>, w: &mut Worker) {
         let keyspace = locked.keyspace();
         let fits =
             |document: &SourceDocument<'_>| self.is_complete || self.index.documents().accepts(document);
-        let is_covered = |key: &&[u8]| {
+        let is_covered = |key: &Removable<'_>| {
+            let key = key.name();
             let entry = find_entry(locked, key, keyspace.hash(key)).filter(|_| !keyspace.hidden.has(key));
             let check = |entry: &Entry| self.index.with_document(entry, BEFORE_ANY_EXPIRY_MS, fits);
             let entry = entry.filter(|entry| has_indexed_type(&self.index.definition, entry));
@@ -125,7 +139,7 @@ impl KeyDeletion {
             self.read_error = checked.err().or(self.read_error);
             checked == Ok(Some(true))
         };
-        let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).filter(is_covered).collect();
+        let keys: Vec<_> = keys.iter().copied().filter(is_covered).collect();
         if !keys.is_empty() {
             execute::delete_keys(w, INDEXED_DB, &keys, locked);
         }
@@ -147,16 +161,17 @@ impl KeyDeletion {
             return Err(DeletionInterrupted::DataReplaced);
         }
         // Wait while slots or the primary role are being handed over, because the new owner would miss the deletions.
-        let hands_over = engine
-            .routing
-            .get()
-            .is_some_and(|routing| routing.slot_pause.is_on() || routing.is_sealed());
-        let is_held = keys.iter().any(|key| engine.transactions.is_held(key));
-        if hands_over || is_held || engine.is_frozen_at(w.steady_ms) || engine.is_paused_or_throttled() {
+        let hands_over = engine.write_stops.may_lose_writes();
+        let must_wait = hands_over || engine.is_frozen_at(w.steady_ms) || engine.is_paused_or_throttled();
+        let removable: Option<Vec<_>> = keys
+            .iter()
+            .map(|key| Removable::check(&engine, &locked, key))
+            .collect();
+        let Some(removable) = removable.filter(|_| !must_wait) else {
             self.cursor.keys.extend(keys);
             return Ok(JobProgress::Waiting);
-        }
-        self.delete(&keys, &mut locked, w);
+        };
+        self.delete(&removable, &mut locked, w);
         drop(locked);
         execute::react(w);
         self.cursor.advance();

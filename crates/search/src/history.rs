@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
-use holdfast_base_threads::budget::{MemoryBudget, MemoryCharge};
+use holdfast_base_memory::budget::{MemoryBudget, MemoryCharge};
 use holdfast_engine::Engine;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::PreImageObserver;
@@ -33,8 +33,6 @@ use crate::run::QueryError;
 const OBSERVER_IDLE_LIMIT_MS: i64 = 10_000;
 /// Values above this size, in bytes, are copied only for a query that has missed such a value.
 const MAX_EAGER_COPY_BYTES: usize = 64 << 10;
-/// Number of elements from which the size of a value is estimated.
-const SIZE_SAMPLES: usize = 16;
 
 /// The number of histories that have been opened.
 static OPENED: AtomicU64 = AtomicU64::new(0);
@@ -254,7 +252,7 @@ impl OldValues {
         if changes.has_commit_since(view) {
             return;
         }
-        let bytes = entry.allocation_size() + entry.value().memory_usage(SIZE_SAMPLES);
+        let bytes = entry.memory_usage();
         if bytes > MAX_EAGER_COPY_BYTES && !copies_large_values {
             changes.pending = Some(OldValue::TooLarge);
             return;

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::{allocated, reserve};
 use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::client::flag;
@@ -185,12 +187,18 @@ impl ChangeListener for CatalogKeeper {
         keys.dedup();
         // One commit per index, so that a query sees all of these keys or none.
         let mut commits = BTreeMap::new();
+        let start_bytes = allocated::by_thread();
         for key in keys {
             let indexes: SmallVec<[_; 4]> = catalog.indexes_for(key).collect();
             if !indexes.is_empty() {
                 let hash = context.locked.keyspace().hash(key);
                 let entry = find_entry(context.locked, key, hash);
-                let max_bytes = key_budget(context.memory_limit_bytes, indexes.len());
+                // The write has happened, so it cannot be refused. Its remaining keys count as indexing failures instead.
+                let taken_bytes = (allocated::by_thread() - start_bytes).max(0) as u64;
+                let max_bytes = match taken_bytes > MIN_SHARE_BYTES && taken_bytes > reserve::room() {
+                    true => 0,
+                    false => key_budget(context.memory_limit_bytes, indexes.len()),
+                };
                 for index in indexes {
                     let commit = commits.entry(Arc::as_ptr(index)).or_insert_with(|| {
                         if context.is_partial {

@@ -13,7 +13,7 @@ use holdfast_search_index::IndexStats;
 use holdfast_search_query::schema::IndexDefinition;
 use serde::{Deserialize, Serialize};
 
-use crate::contents::{IndexingFailures, total_bytes};
+use crate::contents::IndexingFailures;
 use crate::live::LiveIndex;
 use crate::run::MISSING_NODES_WARNING;
 use crate::service::SearchService;
@@ -183,7 +183,7 @@ impl IndexReport {
                 megabytes(stats.document_bytes.saturating_sub(stats.key_bytes)),
             ),
             ("sortable_values_size_mb", megabytes(stats.sortable_bytes)),
-            ("total_index_memory_sz_mb", megabytes(total_bytes(stats))),
+            ("total_index_memory_sz_mb", megabytes(stats.total_bytes())),
             ("records_per_doc_avg", average(stats.postings, stats.documents)),
             ("bytes_per_record_avg", average(inverted_bytes, stats.postings)),
             ("max_doc_id", InfoNode::Int(stats.document_ids)),
@@ -226,7 +226,7 @@ impl SearchService {
             gauge("search_number_of_indexes", Number, catalog.indexes().len()).help("Search indexes."),
             gauge("search_indexed_documents", Number, total.stats.documents)
                 .help("Documents in all search indexes."),
-            gauge("search_used_memory_indexes", Bytes, total_bytes(&total.stats))
+            gauge("search_used_memory_indexes", Bytes, total.stats.total_bytes())
                 .help("Memory of all search indexes. It is a part of used_memory."),
             gauge("search_used_memory_vector_index", Bytes, total.stats.vector_bytes)
                 .help("Memory of the vector fields of all search indexes."),

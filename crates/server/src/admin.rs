@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_acl::Account;
 use holdfast_admin::row::InfoLine;
@@ -98,7 +99,9 @@ impl AdminBackend for Server {
         } else if engine.is_restore_incomplete() {
             "A restore is incomplete."
         } else {
-            return None;
+            let time = Duration::from_millis(ISOLATED_FAILOVER_TIMES * plane.failover_ms());
+            let node = self.forwarding.get()?.unreachable_primary(time)?;
+            return Some(format!("This node cannot reach the primary {node}."));
         };
         Some(reason.to_owned())
     }

@@ -43,6 +43,7 @@ mod sentinel;
 mod slowlog;
 pub(crate) mod time_series;
 mod transactions;
+mod unreadable;
 mod wait;
 
 use std::sync::{Arc, LazyLock};
@@ -161,6 +162,7 @@ const COMMANDS: &[&[&ServerCommand]] = &[
     latency::COMMANDS,
     lolwut::COMMANDS,
     memory::COMMANDS,
+    unreadable::COMMANDS,
     migrate::COMMANDS,
     monitor::COMMANDS,
     module::COMMANDS,

@@ -37,7 +37,7 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("save", 0, |cron, _| saving::cron(&cron.server.persistence)),
     ("backup", 0, |cron, _| cron.server.backups.cron()),
     ("aof-backup", 1, |cron, _| {
-        cron.server.persistence.aof_backup.cron()
+        cron.server.persistence.aof_backup.cron(&cron.server.engine)
     }),
     ("backup-log", 1, |cron, _| cron.server.backups.archiver.tick()),
     ("snapshot-images", 1, |cron, _| {
@@ -150,7 +150,6 @@ pub fn run(server: &Arc<Server>, row: usize, stop: &Receiver<()>) {
     let mut tick = 0u32;
     loop {
         let hz = server.engine.config.hz().clamp(1, 500);
-        memory::publish();
         let is_due = stop.recv_timeout(period(&server.engine)) == Err(RecvTimeoutError::Timeout);
         if !is_due || server.engine.shutdown.is_cancelled() {
             return;
@@ -335,6 +334,7 @@ fn defragment(cron: &mut Cron, w: &mut Worker) {
         &engine.config,
         &engine.stats.defrag,
         period(engine),
+        engine.defend_reserve(),
     );
 }
 

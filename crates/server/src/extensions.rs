@@ -33,11 +33,11 @@ pub(crate) static CODECS: &[&ExtensionCodec] = &[
 ];
 
 /// The name and version of each Redis module whose features are built in. Clients look for these names.
-/// Version 80400 means Redis 8.4.0, which clients require for FT.HYBRID.
+/// Version 80800 means Redis 8.8.0 (ADR 0036).
 pub(crate) const MODULES: &[(&str, i64)] = &[
     ("vectorset", 1),
-    ("ReJSON", 80400),
-    ("search", 80400),
-    ("bf", 80400),
-    ("timeseries", 80400),
+    ("ReJSON", 80800),
+    ("search", 80800),
+    ("bf", 80800),
+    ("timeseries", 80800),
 ];

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod backup_calls;
 mod cli;
 mod commands;
 mod cron;
@@ -20,6 +21,7 @@ mod shutdown;
 mod startup;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod warnings;
 mod watchdog;
 

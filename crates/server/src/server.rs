@@ -89,7 +89,6 @@ impl Server {
     pub fn new(config: Config, threads: usize, disk: DiskOptions) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
         let (engine, garbage) = Engine::new(config, threads);
         // Add this thread's allocations to the global total first, so that `startup_memory` includes them.
-        memory::publish();
         let startup_memory = memory::used();
         let server = Arc::new_cyclic(|commands: &Weak<Self>| {
             let persistence = Persistence::new(&engine, commands.clone(), disk);

@@ -17,20 +17,22 @@ use std::time::{Duration, Instant};
 use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
 use holdfast_cluster::failover;
-use holdfast_engine::WritePause;
 use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_persistence::aof::AofState;
 use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication::primary;
 use holdfast_resp::Reply;
-use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 
 use crate::server::Server;
 
 /// Error reply for a SHUTDOWN that failed or was aborted.
 const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+
+/// The longest wait for running transactions over nodes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// State of the shutdown sequence.
 #[derive(Debug, Default)]
@@ -45,6 +47,8 @@ struct ShutdownState {
     waits: u64,
     /// Clients that have called SHUTDOWN.
     asked: Vec<Arc<Waiter>>,
+    /// `Some` once the shutdown has stopped writes or transactions.
+    stop: Option<Arc<WriteStop>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +99,6 @@ impl Shutdown {
             return false;
         }
         tracing::info!("Shutdown manually aborted.");
-        server.engine.set_write_pause(WritePause::Shutdown, false);
         let asked = state.leave(server);
         drop(state);
         server.replication.primary.progress.notify();
@@ -119,9 +122,14 @@ impl Shutdown {
 }
 
 impl ShutdownState {
+    fn stop(&mut self, server: &Server) -> &Arc<WriteStop> {
+        self.stop
+            .get_or_insert_with(|| Arc::new(WriteStop::new(&server.engine, StopCause::Shutdown)))
+    }
+
     /// Resets the shutdown state and returns the clients to notify.
     fn leave(&mut self, server: &Server) -> Vec<Arc<Waiter>> {
-        self.stage = ShutdownStage::None;
+        (self.stage, self.stop) = (ShutdownStage::None, None);
         server.engine.set_shutting_down(false);
         std::mem::take(&mut self.asked)
     }
@@ -153,6 +161,9 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
         server.shutdown.give_up(server);
         return false;
     }
+    if !options.now && !stops_busy_script {
+        drain_transactions(server);
+    }
     if !options.now && !stops_busy_script && !is_replaced && !wait_for_replicas(server) {
         return false;
     }
@@ -160,7 +171,6 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     if saved.is_ok() || options.force {
         return true;
     }
-    server.engine.set_write_pause(WritePause::Shutdown, false);
     server.shutdown.give_up(server);
     false
 }
@@ -177,6 +187,18 @@ fn hand_over(server: &Server, options: ShutdownOptions) -> bool {
         timeout(server).min(failover_time)
     };
     failover::before_shutdown(cluster, time, timeout(server))
+}
+
+/// Refuses new transactions over nodes, and gives the running ones time to end. One that is still open is saved, and keeps
+/// its keys on other nodes held until this node is back.
+fn drain_transactions(server: &Server) {
+    let time = match server.engine.transactions.has_holds() {
+        true => timeout(server).min(DRAIN_TIMEOUT),
+        false => Duration::ZERO,
+    };
+    let mut stop = WriteStop::new(&server.engine, StopCause::Shutdown);
+    control::block_on(stop.drain(time));
+    server.shutdown.state.lock().stop = Some(Arc::new(stop));
 }
 
 /// Returns `true` if this node is the primary for at least one cluster slot.
@@ -206,17 +228,17 @@ fn wait_for_replicas(server: &Server) -> bool {
     let until = Instant::now() + timeout(server);
     let shutdown = &server.shutdown;
     tracing::info!("Waiting for replicas before shutting down.");
-    let wait = {
+    let (wait, stop) = {
         let mut state = shutdown.state.lock();
         state.stage = ShutdownStage::Waiting(until);
         state.waits += 1;
-        server.engine.set_write_pause(WritePause::Shutdown, true);
-        state.waits
+        state.stop(server).pause();
+        (state.waits, Arc::clone(state.stop(server)))
     };
-    // Writes that started before the pause may still be running. Wait for them by locking and unlocking all shards.
-    // A script may never unlock them.
+    // A script may never end.
     let is_over = || shutdown.time_left().is_none_or(|left| left.is_zero());
-    drop(server.engine.keyspace.lock_or_give_up(&ShardSet::All, &is_over));
+    stop.wait_for_writes(&is_over);
+    drop(stop);
     let end = server.engine.log.end_offset();
     server.replication.primary.request_acks(&server.replication, end);
     let mut progress = Subscription::new(&server.replication.primary.progress);
@@ -291,7 +313,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
     if wanted || server.persistence.aof.state() == AofState::On {
         // Stop the log from growing, so that its final offset matches the offset saved in the files. Replicas can then
         // resume from that offset after a restart.
-        server.engine.pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
+        server.shutdown.state.lock().stop(server).close_log();
         server.replication.set_shutting_down(true);
         server.backups.set_shutting_down(true);
     }
@@ -312,7 +334,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         tracing::warn!("Error trying to save the DB, can't exit.");
         server.replication.set_shutting_down(false);
         server.backups.set_shutting_down(false);
-        server.engine.unpause();
+        server.shutdown.state.lock().stop = None;
         follower.resume();
     }
     server.persistence.saving.set_saved_for_shutdown(saved.is_ok());

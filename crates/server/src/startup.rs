@@ -14,20 +14,20 @@ use holdfast_config::{
     SHUTDOWN_SAVE,
 };
 use holdfast_engine::registry::Registry;
-use holdfast_engine::rows::RowOwner;
-use holdfast_engine::{REDIS_VERSION, VERSION, acl, memory, reclaim};
-use holdfast_forwarding::Forwarding;
-use holdfast_persistence::{DiskOptions, encryption, leftovers, saving};
+use holdfast_engine::{REDIS_VERSION, VERSION, acl};
+use holdfast_forwarding::transport::LinkTransport;
+use holdfast_persistence::{DiskOptions, encryption, leftovers};
 use holdfast_replication::{files, replica};
 use holdfast_storage::keyspace::ShardSet;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::net::{listener, workers};
+use crate::net::listener;
 use crate::server::{Rebind, Server};
 use crate::shutdown::{self, ShutdownOptions};
-use crate::{cron, panic_report, warnings, watchdog};
+use crate::threads::Threads;
+use crate::{backup_calls, panic_report, warnings, watchdog};
 
 /// Number of file descriptors reserved for listeners, files and runtimes.
 const RESERVED_FILES: u64 = 32;
@@ -115,11 +115,13 @@ fn serve(config: Config) -> anyhow::Result<()> {
     note_port(&server, &server.engine.config);
     // Start the cluster last, because it may convert Redis's files to Holdfast's format. A configuration error should
     // leave those files untouched.
-    let mut bus = None;
+    let mut transport: Option<Box<dyn LinkTransport>> = None;
     if server.engine.config.cluster_enabled() {
         let (cluster, links) =
             holdfast_cluster::start(&server.replication, &server.search).map_err(anyhow::Error::msg)?;
-        bus = Some((server.cluster.get_or_init(|| cluster), links));
+        backup_calls::connect(&server.backups, &cluster.calls);
+        server.cluster.get_or_init(|| cluster);
+        transport = Some(Box::new(links));
     }
     if let Some(path) = &pidfile
         && let Err(error) = std::fs::write(path, format!("{}\n", std::process::id()))
@@ -130,34 +132,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     holdfast_base_os::health_file::write(&server.engine.config, false);
     tracing::info!("Server initialized");
 
-    let reclaimer = {
-        let server = Arc::clone(&server);
-        holdfast_base_threads::spawn("reclaim", move || {
-            let row = server.engine.rows.of(RowOwner::Reclaim);
-            reclaim::run(&server.engine.reclaim, &garbage, |n| {
-                let mut counters = holdfast_engine::stats::Counters {
-                    lazyfreed: n,
-                    ..Default::default()
-                };
-                server.engine.stats.add(row, &mut counters);
-            });
-        })?
-    };
-    drop(reclaimer); // exit without waiting for pending frees
-    let (cron_runs, cron_stop) = std::sync::mpsc::channel();
-    let cron = {
-        let server = Arc::clone(&server);
-        holdfast_base_threads::spawn("cron", move || {
-            cron::run(&server, server.engine.rows.of(RowOwner::Cron), &cron_stop)
-        })?
-    };
-    let pool = workers::start(&server)?;
-    if let Some((cluster, links)) = bus {
-        let host = Arc::<Server>::downgrade(&server);
-        server
-            .forwarding
-            .get_or_init(|| Forwarding::start(cluster, links, host));
-    }
+    let threads = Threads::start(&server, garbage, transport)?;
     holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(&server), admin)?;
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_base_threads::spawn("watchdog", move || watchdog::run(&watched))?;
@@ -213,17 +188,7 @@ server.update_oom_score(&server.engine.config);
         }
     })?;
     server.supervisor.stopping();
-    server.engine.shutdown.cancel();
-    server.persistence.loading.cancel();
-    pool.join();
-    drop(cron_runs);
-    let _ended = cron.join();
-    if let Some(cluster) = server.cluster.get() {
-        cluster.plane().stop();
-    }
-    files::close_aof(&server.replication);
-    saving::save_remaining_changes(&server.persistence);
-    server.backups.archiver.finish();
+    threads.stop(&server);
     if let Some(path) = &pidfile {
         tracing::info!("Removing the pid file.");
         let _best_effort = std::fs::remove_file(path);
@@ -351,7 +316,6 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
     let server = Arc::clone(server);
     holdfast_base_threads::jobs::spawn("load", move || {
         let result = files::load(&server.replication);
-        memory::publish();
         let _end_came_first = done.send(result.map_err(|e| e.to_string()));
     })?;
     Ok(loaded)

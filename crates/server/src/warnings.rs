@@ -1,6 +1,8 @@
 //! Warns at startup about settings that have no effect, or that will cause a failure later.
 
+use holdfast_base_memory::reserve::Reserve;
 use holdfast_config::{Config, LogLevel, Param, Status};
+use holdfast_engine::memory;
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, Uid, access};
 
@@ -54,6 +56,7 @@ const DEPENDENCIES: &[Dependency] = &[
 /// Logs all warnings about the configuration.
 pub fn log(config: &Config) {
     report_ignored(config);
+    report_small_reserve(config);
     for warning in unmet_dependencies(config)
         .chain(unusable_backup_directory(config))
         .chain(missing_masterauth(config))
@@ -93,7 +96,7 @@ fn unusable_backup_directory(config: &Config) -> Option<String> {
 fn missing_masterauth(config: &Config) -> Option<String> {
     let has_password = !config.is_default(Param::Requirepass);
     (config.cluster_enabled() && has_password && config.masterauth().is_empty()).then(|| {
-        "requirepass is set, but masterauth is not. Replication, slot migration and backups between nodes will \
+        "requirepass is set, but masterauth is not. Replication and slot migration between nodes will \
          fail with NOAUTH. Set masterauth to the same password"
             .to_owned()
     })
@@ -127,5 +130,22 @@ fn report_ignored(config: &Config) {
         if config.loglevel() == LogLevel::Nothing {
             eprintln!("{warning}");
         }
+    }
+}
+
+/// Warns if `maxmemory` leaves too little for everything that is not data.
+fn report_small_reserve(config: &Config) {
+    let (process_limit, maxmemory) = (memory::process_limit(), config.maxmemory());
+    let highest = Reserve {
+        process_limit,
+        maxmemory,
+    }
+    .highest_maxmemory()
+    .saturating_sub(config.repl_backlog_size() as u64);
+    if maxmemory > highest {
+        tracing::warn!(
+            "maxmemory leaves too little of the {process_limit} bytes of this machine or container for buffers and \
+             repl-backlog-size, so the kernel may kill the server. Set it to at most {highest}"
+        );
     }
 }

@@ -14,6 +14,7 @@ use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::Arg;
 use holdfast_resp::Reply;
 
+use crate::Table;
 use crate::syntax::{self, KEY};
 
 /// The arguments of SCANDUMP.
@@ -44,25 +45,24 @@ pub struct Piece<'a> {
     pub bytes: &'a [u8],
 }
 
-/// Writes the reply of SCANDUMP.
+/// Writes the reply of SCANDUMP. Each of `layers` is a table and the offset at which the layer starts in it.
 pub fn dump<'a>(
     reply: &mut Reply,
     args: Args<'_>,
     header: impl FnOnce() -> Vec<u8>,
-    mut layers: impl Iterator<Item = &'a [u8]>,
+    mut layers: impl Iterator<Item = (&'a Table, usize)>,
 ) -> Result<(), CmdError> {
     let cursor = syntax::integer(args.get(2), "iterator", 0..=usize::MAX)?;
     let (next, chunk) = match cursor.checked_sub(HEADER_CURSOR) {
         None => (HEADER_CURSOR, [MAGIC, &header()].concat()),
         Some(mut offset) => {
-            let rest = layers.find_map(|layer| {
-                let rest = layer.get(offset..).filter(|rest| !rest.is_empty());
-                offset = offset.saturating_sub(layer.len());
-                rest
+            let piece = layers.find_map(|(table, first)| {
+                let start = offset.saturating_add(first);
+                offset = offset.saturating_sub(table.size() - first);
+                (start < table.size()).then(|| table.slice(start..table.size().min(start + MAX_PIECE_BYTES)))
             });
-            let piece = rest.map(|rest| &rest[..rest.len().min(MAX_PIECE_BYTES)]);
             piece.map_or((0, Vec::new()), |piece| {
-                (cursor + piece.len(), [MAGIC, piece].concat())
+                (cursor + piece.len(), [MAGIC, &piece].concat())
             })
         }
     };

@@ -11,6 +11,8 @@ pub mod keys;
 mod limit;
 mod stored;
 pub mod syntax;
+mod table;
 
 pub use limit::SizeLimit;
 pub use stored::{Sketch, codec};
+pub use table::Table;

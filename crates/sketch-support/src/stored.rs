@@ -14,10 +14,14 @@ use holdfast_storage::digest::ValueDigest;
 use holdfast_storage::types::extension::{Extension, ExtensionValue};
 use holdfast_storage::value::{ExtensionKind, Kind};
 
+use crate::Table;
+
 /// The encoding version of all sketches.
 const VERSION: u16 = 1;
 /// For the cost estimate, this many bytes count as one element, as for a string.
 const BYTES_PER_ELEMENT: usize = 256;
+/// The size of the blocks in which an encoding is added to a digest, in bytes.
+const DIGEST_BLOCK_BYTES: usize = 64 << 10;
 
 /// A value type whose key exists even while it has no items.
 pub trait Sketch: Clone + Debug + Send + Sync + 'static {
@@ -35,6 +39,10 @@ pub trait Sketch: Clone + Debug + Send + Sync + 'static {
     /// Returns the bytes on the heap that are reserved for more content.
     fn spare_bytes(&self) -> usize {
         0
+    }
+    /// Returns the tables. The rest of a sketch is copied by each transaction that changes it.
+    fn tables(&mut self) -> &mut [Table] {
+        &mut []
     }
     /// Decodes untrusted fields, without the end opcode. Returns `None` if their values are invalid.
     fn read(fields: &mut ModuleReader<'_>) -> Result<Option<Self>, RdbError>;
@@ -125,39 +133,56 @@ impl<T: Sketch> ExtensionValue for Stored<T> {
     }
 
     fn deep_copy(&self) -> Extension {
-        Extension::new(Self::new(self.get().clone()))
+        let mut copy = self.get().clone();
+        copy.tables().iter_mut().for_each(|table| _ = table.unshare());
+        Extension::new(Self::new(copy))
     }
 
     fn duplicate(&self) -> Extension {
         Extension::new(self.clone())
     }
 
-    fn memory_usage(&self, _samples: usize) -> usize {
+    fn fork(&mut self) -> Extension {
+        if let Some(sketch) = self.0.as_mut().and_then(Arc::get_mut) {
+            sketch.tables().iter_mut().for_each(Table::settle);
+        }
+        self.duplicate()
+    }
+
+    fn memory_usage(&self) -> usize {
         size_of::<Self>() + self.0.as_deref().map_or(0, T::memory_bytes)
     }
 
     /// Counts pages, because freeing a large allocation takes time too.
     fn free_effort(&self) -> usize {
-        1 + self.memory_usage(0) / 4096
+        1 + self.memory_usage() / 4096
     }
 
     fn digest(&self, digest: &mut ValueDigest) {
         digest.item(T::MODULE_TYPE);
-        let out: &mut dyn Write = &mut DigestWriter(digest);
-        let written = self
-            .get()
-            .write(&mut ModuleWriter(&mut RdbWriter::new(out, false)));
+        let mut out = DigestWriter(digest, Vec::new());
+        let written = self.get().write(&mut ModuleWriter(&mut RdbWriter::new(
+            &mut out as &mut dyn Write,
+            false,
+        )));
         written.expect("writing to a digest cannot fail");
+        out.0.item(&out.1);
     }
 }
 
-/// Adds the encoding of a sketch to a digest.
-struct DigestWriter<'a>(&'a mut ValueDigest);
+/// Adds the encoding of a sketch to a digest, in blocks, so that the sizes of the writes do not matter. Holds the last block.
+struct DigestWriter<'a>(&'a mut ValueDigest, Vec<u8>);
 
 impl Write for DigestWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.item(bytes);
-        Ok(bytes.len())
+        let Self(digest, block) = self;
+        if block.len() == DIGEST_BLOCK_BYTES {
+            digest.item(block);
+            block.clear();
+        }
+        let len = bytes.len().min(DIGEST_BLOCK_BYTES - block.len());
+        block.extend_from_slice(&bytes[..len]);
+        Ok(len)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -13,6 +13,7 @@
 //!
 //! Must not know: how values are encoded, compressed or read from disk.
 
+mod check;
 mod copies;
 mod hand;
 mod nodes;

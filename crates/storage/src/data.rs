@@ -9,26 +9,31 @@
 mod collection;
 mod databases;
 mod edit;
+mod elements;
 mod fields;
+mod journal;
 mod load;
 mod protection;
 mod read;
-mod rollback;
+
 mod string;
 mod text;
 mod warm;
 
 pub use collection::{Collection, ExtensionCollection};
 pub use edit::Edit;
+pub use journal::Journal;
 pub use load::NewValue;
 pub use protection::ProtectedCounts;
-pub use rollback::{Extent, Rollback};
+
 pub use string::{EditStr, StrRef};
 pub use text::raw_string;
 pub use warm::{WarmError, Warming};
 
+use holdfast_base_memory::request;
 use rand::rngs::SmallRng;
 
+use self::journal::OldState;
 use crate::access::AccessPolicy;
 use crate::effects::{Class, Effects, Event, Garbage, Removal, RemovalCause};
 use crate::encoding::entry::Entry;
@@ -36,8 +41,9 @@ use crate::encoding::table::Pos;
 use crate::evict::Victim;
 use crate::features::DataFeatures;
 use crate::keyspace::{Db, HashCache, HashedKey, KeyHash, Keyspace, Locked, Shard};
+use crate::slot::key_slot;
 use crate::snapshot::{self, SnapshotCut};
-use crate::value::{Kind, Value, ValueMut};
+use crate::value::{Kind, Value, ValueMut, ValueRef};
 
 /// The key holds a value of another type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,6 +144,13 @@ impl<'a, 'k> Data<'a, 'k> {
         self.hashes.hash(self.keyspace(), key)
     }
 
+    /// Finds a key, even if it has expired.
+    fn locate(&mut self, db: u32, key: &[u8]) -> Option<(u16, Pos)> {
+        let h = self.hash(key);
+        let s = self.keyspace().shard_of(h.slot);
+        Some((s, self.locked.shard(s).dbs[db as usize].table.find(h.hash, key)?))
+    }
+
     /// Finds a live key. An expired key is handled according to `on_expired`.
     #[inline]
     fn find(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
@@ -169,7 +182,7 @@ impl<'a, 'k> Data<'a, 'k> {
             OnExpired::Ignore => Some((s, pos)),
             OnExpired::Hide => None,
             OnExpired::Remove => {
-                self.remove_silently(db, s, pos, RemovalCause::Expired);
+                request::uninterrupted(|| self.remove_silently(db, s, pos, RemovalCause::Expired));
                 None
             }
         }
@@ -184,9 +197,7 @@ impl<'a, 'k> Data<'a, 'k> {
         shard.touch(db, &key);
         signal_key_removed(self.effects, shard, db, &key, &entry);
         let kind = entry.kind();
-        if let Some(value) = entry.into_owned() {
-            discard(self.effects, value);
-        }
+        self.effects.retire(db, &key, entry);
         note_touched(self.effects, db, &key);
         match why {
             RemovalCause::Expired => self.effects.event(db, Event::EXPIRED, &key),
@@ -203,23 +214,16 @@ impl<'a, 'k> Data<'a, 'k> {
 
     /// Sets a key to a value of any type.
     pub fn set(&mut self, key: &[u8], value: Value, expiry: Expiry, event: Event) {
-        let slot = std::cell::Cell::new(Some(value));
-        let take = || slot.take().expect("only one of the two closures runs");
-        self.set_with(
-            key,
-            expiry,
-            event,
-            |e, at| e.replace(take(), at),
-            |at| Entry::new(key, take(), at),
-        );
+        self.set_with(key, expiry, event, |_, _| false, |at| Entry::new(key, value, at));
     }
 
+    /// Sets a key. `overwrite` tries to do so without changing the entry's size, and `create` returns a new entry.
     fn set_with(
         &mut self,
         key: &[u8],
         expiry: Expiry,
         event: Event,
-        replace: impl FnOnce(&mut Entry, Option<i64>) -> Option<Value>,
+        overwrite: impl FnOnce(&mut Entry, Option<i64>) -> bool,
         create: impl FnOnce(Option<i64>) -> Entry,
     ) {
         let db = self.db;
@@ -230,7 +234,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 save_pre_image(shard, db, pos);
                 let d = &mut shard.dbs[db as usize];
                 let table = &mut d.table;
-                let entry = table.get_mut(pos);
+                let mut entry = table.get_mut_unmeasured(pos);
                 let had = entry.expire_at_ms();
                 let next_field = entry.next_element_expiry();
                 let at = match expiry {
@@ -243,7 +247,11 @@ impl<'a, 'k> Data<'a, 'k> {
                 if old_features != DataFeatures::NONE {
                     d.tags.remove(entry);
                 }
-                let old = replace(entry, at);
+                if self.effects.journal.needs(db, key) || !overwrite(entry, at) {
+                    let old = table.get_mut(pos).swap_payload(create(at));
+                    self.effects.retire(db, key, old);
+                    entry = table.get_mut_unmeasured(pos);
+                }
                 let new_features = entry.counted_features();
                 d.features.update(old_features, new_features);
                 if new_features != DataFeatures::NONE {
@@ -260,9 +268,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 if changed_kind && shard.is_awaited(db, key) {
                     self.effects.ready.push((db, key.into()));
                 }
-                if let Some(old) = old {
-                    discard(self.effects, old);
-                }
+
                 // Incrementing or appending to a string does not count as overwriting it.
                 if event.0 != Class::String || event == Event::SET {
                     self.effects.overwritten(db, key, changed_kind);
@@ -286,27 +292,31 @@ impl<'a, 'k> Data<'a, 'k> {
         let Some((s, pos)) = self.find(key) else {
             return false;
         };
-        let value = self.remove_at(self.db, s, pos, key).0;
-        discard(self.effects, value);
+        let entry = self.remove_at(self.db, s, pos, key);
+        self.effects.retire(self.db, key, entry);
         self.changed(self.db, key, Event::DEL);
         true
     }
 
-    /// Removes a key and returns its value and expiry. The caller records the change with [`Data::changed`].
+    /// Removes a key and returns its value and expiry. The caller must pass the value to [`Data::put`] next, and
+    /// record the change with [`Data::changed`].
     pub fn take(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let (s, pos) = self.find(key)?;
-        Some(self.remove_at(self.db, s, pos, key))
+        let entry = self.remove_at(self.db, s, pos, key);
+        let header = || OldState::Taken(journal::with_value(&entry, Value::Int(0)));
+        self.effects.journal.note(self.db, key, header);
+        let at = entry.expire_at_ms();
+        Some((entry.into_value(), at))
     }
 
-    fn remove_at(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> (Value, Option<i64>) {
+    fn remove_at(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Entry {
         let keyspace = self.keyspace();
         let shard = self.locked.shard(s);
         save_pre_image(shard, db, pos);
         let entry = remove_entry(keyspace, &mut shard.dbs[db as usize], pos);
         shard.touch(db, key);
         signal_key_removed(self.effects, shard, db, key, &entry);
-        let at = entry.expire_at_ms();
-        (entry.into_value(), at)
+        entry
     }
 
     /// Stores a value under a key in any database, replacing any existing value. The caller records the change with
@@ -319,16 +329,17 @@ impl<'a, 'k> Data<'a, 'k> {
         if let Some((s, pos)) = self.find_in(db, key) {
             let entry = self.locked.shard(s).dbs[db as usize].table.get(pos);
             (old_kind, is_protected) = (Some(entry.kind()), entry.is_protected());
-            let old = self.remove_at(db, s, pos, key).0;
-            discard(self.effects, old);
+            let old = self.remove_at(db, s, pos, key);
+            self.effects.retire(db, key, old);
         }
         let mut value = value;
-        if let Some(big) = ValueMut::of(&mut value).into_undoable_open()
-            && let Some(origin) = big.origin()
-        {
-            SnapshotCut::of(origin).moved(origin.id, db, key);
+        journal::note_moved(&mut value, db, key);
+        let mut entry = Entry::new(key, value, expire_at_ms);
+        entry.set_access(self.access.fresh(self.now_ms));
+        let (s, pos) = self.insert_as_is(db, key, entry);
+        if self.effects.journal.is_on() {
+            self.effects.journal.push(db, key, OldState::Put);
         }
-        let (s, pos) = self.insert_entry(db, key, value, expire_at_ms);
         let kind = self.locked.shard(s).dbs[db as usize].table.get(pos).kind();
         if is_protected {
             self.set_protection(db, key, true);
@@ -343,6 +354,14 @@ impl<'a, 'k> Data<'a, 'k> {
 
     fn insert_prebuilt(&mut self, db: u32, key: &[u8], mut entry: Entry) -> (u16, Pos) {
         entry.set_access(self.access.fresh(self.now_ms));
+        self.effects.journal.note(db, key, || OldState::Missing);
+        self.insert_as_is(db, key, entry)
+    }
+
+    /// Inserts the entry of a missing key, without a record in the journal.
+    #[inline]
+    fn insert_as_is(&mut self, db: u32, key: &[u8], mut entry: Entry) -> (u16, Pos) {
+        request::begin_change();
         let h = self.hash(key);
         let keyspace = self.keyspace();
         let s = keyspace.shard_of(h.slot);
@@ -374,10 +393,12 @@ impl<'a, 'k> Data<'a, 'k> {
         let shard = self.locked.shard(s);
         save_pre_image(shard, self.db, pos);
         let Db { table, protected, .. } = &mut shard.dbs[db];
-        let entry = table.get_mut(pos);
+        let mut entry = table.get_mut(pos);
         let had = entry.has_expiry();
+        (self.effects.journal).note(self.db, key, || OldState::Expiry(entry.expire_at_ms()));
         entry.set_expire_at_ms(at);
-        protected.note_expiry(entry, had);
+        protected.note_expiry(&entry, had);
+        drop(entry);
         table.note_expiry(pos, had);
         true
     }
@@ -412,6 +433,17 @@ impl<'a, 'k> Data<'a, 'k> {
             Some(_) | None => RemovalCause::Evicted,
         };
         self.remove_silently(db, shard, pos, why);
+    }
+
+    /// Returns the keys in the slot of `key` that its value links to (ADR 0078).
+    pub fn links_in_slot(&mut self, db: u32, key: &[u8]) -> Vec<Box<[u8]>> {
+        let (slot, mut links) = (self.hash(key).slot, Vec::new());
+        if let Some((s, pos)) = self.locate(db, key)
+            && let ValueRef::Extension(value) = self.locked.shard(s).dbs[db as usize].table.get(pos).value()
+        {
+            value.for_each_link(&mut |link| links.extend((key_slot(link) == slot).then(|| link.into())));
+        }
+        links
     }
 
     /// Removes a key if it has expired.
@@ -459,6 +491,7 @@ impl Db {
 /// the current value for that snapshot. Also shows it to the shard's observer, and drops its cold copy.
 #[inline(always)]
 fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
+    request::begin_change();
     if shard.saves_pre_images {
         save_for_readers(shard, db, pos);
     }
@@ -472,7 +505,7 @@ fn save_for_readers(shard: &mut Shard, db: u32, pos: Pos) {
         copies,
         ..
     } = &mut shard.dbs[db as usize];
-    let entry = table.get_mut(pos);
+    let entry = &mut *table.get_mut(pos);
     copies.remove(entry.key());
     (shard.observer).take_if(|observer| !observer.before_change(db, entry));
     shard.saves_pre_images = shard.observer.is_some() || shard.snapshot.is_some() || shard.keeps_copies;
@@ -517,6 +550,13 @@ fn signal_key_removed(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8],
 /// A value is freed immediately if it consists of at most this many allocations (see `free_effort`). Larger values are
 /// queued and freed later.
 const MAX_INLINE_FREE_EFFORT: usize = 64;
+
+#[inline]
+fn discard_entry(effects: &mut Effects, entry: Entry) {
+    if let Some(value) = entry.into_owned() {
+        discard(effects, value);
+    }
+}
 
 fn discard(effects: &mut Effects, mut value: Value) {
     if let Some(big) = ValueMut::of(&mut value).into_undoable_open()

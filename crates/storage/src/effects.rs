@@ -3,7 +3,8 @@
 //!
 //! Must not know: RESP, clients, the log.
 
-use crate::encoding::entry::Entry;
+use crate::data::Journal;
+use crate::encoding::table::KeyTable;
 use crate::value::{Kind, Value};
 
 /// The class of a keyspace event. Each class is one bit and corresponds to a letter of `notify-keyspace-events`.
@@ -148,27 +149,24 @@ pub enum DatabaseChange {
 pub enum Garbage {
     /// One value.
     Value(Value),
-    /// All keys of one database in one shard.
-    Table(crate::encoding::table::KeyTable),
+    /// All keys of one database in one shard, with their size in bytes.
+    Table(KeyTable, usize),
     /// A structure outside the keyspace, such as a search index, with its size in bytes.
     Other(Box<dyn std::any::Any + Send + Sync>, usize),
 }
 
 impl Garbage {
-    /// Estimates the number of bytes that will be freed.
+    /// Wraps a table that has left the keyspace. Its keys no longer count as data.
+    pub(crate) fn table(mut table: KeyTable) -> Self {
+        let bytes = table.uncount();
+        Self::Table(table, bytes)
+    }
+
+    /// Returns the number of bytes that will be freed.
     pub fn bytes(&self) -> usize {
-        /// Number of collection elements or table entries sampled for the estimate.
-        const SAMPLES: usize = 16;
         match self {
-            Self::Value(value) => value.as_ref().memory_usage(SAMPLES),
-            Self::Other(_, bytes) => *bytes,
-            Self::Table(table) => {
-                let sample = table.iter().take(SAMPLES);
-                let size = |entry: &Entry| entry.allocation_size() + entry.value().memory_usage(SAMPLES);
-                let bytes: usize = sample.map(size).sum();
-                let seen = table.len().clamp(1, SAMPLES);
-                table.overhead() + (bytes as f64 / seen as f64 * table.len() as f64) as usize
-            }
+            Self::Value(value) => value.as_ref().memory_usage(),
+            Self::Table(_, bytes) | Self::Other(_, bytes) => *bytes,
         }
     }
 }
@@ -210,6 +208,8 @@ pub struct Effects {
     pub want_touched: bool,
     /// The cold values that the command needs.
     pub warming: crate::data::Warming,
+    /// The earlier states of the changed keys, while changes can be undone.
+    pub journal: Journal,
 }
 
 impl Effects {
@@ -227,25 +227,22 @@ impl Effects {
         self.hits = 0;
         self.misses = 0;
         self.warming = Default::default();
+        self.journal = Journal::default();
     }
 
     /// Shrinks each list whose capacity exceeds `bytes`.
-    /// Returns the bytes that all lists keep.
-    pub fn shrink(&mut self, bytes: usize) -> usize {
-        fn one<T>(list: &mut Vec<T>, bytes: usize) -> usize {
-            if list.capacity() * size_of::<T>() > bytes {
-                list.shrink_to(bytes / size_of::<T>());
-            }
-            list.capacity() * size_of::<T>()
+    pub fn shrink(&mut self, bytes: usize) {
+        fn one<T>(list: &mut Vec<T>, bytes: usize) {
+            list.shrink_to(bytes / size_of::<T>());
         }
-        one(&mut self.removals, bytes)
-            + one(&mut self.field_removals, bytes)
-            + one(&mut self.events, bytes)
-            + one(&mut self.subkeys, bytes)
-            + one(&mut self.ready, bytes)
-            + one(&mut self.garbage, bytes)
-            + one(&mut self.touched, bytes)
-            + one(&mut self.database_changes, bytes)
+        one(&mut self.removals, bytes);
+        one(&mut self.field_removals, bytes);
+        one(&mut self.events, bytes);
+        one(&mut self.subkeys, bytes);
+        one(&mut self.ready, bytes);
+        one(&mut self.garbage, bytes);
+        one(&mut self.touched, bytes);
+        one(&mut self.database_changes, bytes);
     }
 
     /// Returns `true` if the data was not changed.

@@ -94,6 +94,8 @@ pub struct EvictionRules {
     pub lfu_decay_minutes: u32,
     /// The time of the access clock, in ms.
     pub now_ms: i64,
+    /// True to spare the keys whose values are on disk, because removing them would free neither memory nor disk space.
+    pub spares_disk: bool,
 }
 
 /// The place of a key to evict. Pass it to [`crate::data::Data::evict`].
@@ -161,13 +163,6 @@ enum SlowShards {
 }
 
 impl Evictor {
-    /// Returns the memory of this state, in bytes.
-    #[inline]
-    pub fn memory(&self) -> usize {
-        self.candidates.capacity() * size_of::<(u64, Victim)>()
-            + self.census.tables.capacity() * size_of::<WeightedTable>()
-    }
-
     /// Returns the next key to evict, with its shard locked. The caller must not hold any lock.
     ///
     /// # Errors
@@ -245,6 +240,7 @@ impl Evictor {
                 let (hand, count) = (d.eviction_hand as usize, self.census.visit_buckets);
                 let selection = match rules.policy.volatile_only() {
                     true => Selection::Volatile,
+                    false if rules.spares_disk => Selection::InMemory,
                     false => Selection::All,
                 };
                 let enough = if d.protected.is_empty() {
@@ -260,8 +256,8 @@ impl Evictor {
                 }
                 buckets += count.min(d.table.bucket_count());
                 for &pos in &self.positions {
-                    let entry = d.table.get_mut(pos);
-                    if !keyspace.hidden.has(entry.key()) {
+                    let entry = d.table.get_mut_unmeasured(pos);
+                    if !(keyspace.hidden.has(entry.key()) || (rules.spares_disk && entry.is_on_disk())) {
                         entry.set_usage(entry.usage().aged());
                         let score = rules.score(entry).unwrap_or_else(|| rng.random());
                         self.candidates.push((score, Victim { shard, db, pos }));

@@ -5,9 +5,6 @@
 //! shard locks never requests more, so threads cannot deadlock. A lock is never held across an await, because
 //! [`Locked`] is not `Send`.
 //!
-//! Scripts are the one exception to this order. A script may access an undeclared key when it is too late to restart
-//! the script with more locks. The script then locks the remaining shards (see [`Extender`]).
-//!
 //! Must not know: commands, time, effects.
 
 mod contention;
@@ -28,9 +25,10 @@ pub use contention::skip_stepping_aside;
 pub use db_list::DbList;
 pub use hashed::{HashCache, HashedKey};
 pub use hidden::Hidden;
+use holdfast_base_memory::data::DataBytes;
 use holdfast_base_notify::Notifier;
 use locks::Remainder;
-pub use locks::{Extender, Locked, ShardSet};
+pub use locks::{Locked, ShardSet};
 use parking_lot::Mutex;
 pub use shard::{Db, PreImageObserver, Shard, WatchFlag};
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
@@ -91,15 +89,8 @@ pub struct Keyspace {
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// A thread that has already locked some shards must hold this mutex to lock more. Two threads that did so at the
-    /// same time could deadlock. See [`Extender`].
-    extender: Padded<Mutex<()>>,
-    /// True while a thread runs `Locked::extend_to_all`. During that time, any other thread that waits for a shard must
-    /// release the shards that it has already locked. Otherwise the two threads could deadlock.
-    extending: AtomicBool,
-    /// Held during `Locked::extend_to_all`. Threads that had to release their shards wait on this mutex before they
-    /// retry.
-    extension: Mutex<()>,
+    /// The empty shards count as data, so that a very low `maxmemory` is exceeded without keys too.
+    _shard_bytes: DataBytes,
 }
 
 /// Prefetches the first two cache lines of `value`.
@@ -150,9 +141,7 @@ impl Keyspace {
             cold_store: OnceLock::new(),
             hidden: Hidden::default(),
             cut: Mutex::new(Weak::new()),
-            extender: Padded::default(),
-            extending: AtomicBool::new(false),
-            extension: Mutex::new(()),
+            _shard_bytes: DataBytes::new(shards * size_of::<Shard>()),
         }
     }
 
@@ -233,7 +222,7 @@ impl Keyspace {
 
     /// Empties one shard's part of a database and returns its key table.
     pub(crate) fn take_table(&self, db: &mut Db, garbage: &mut Vec<Garbage>) -> KeyTable {
-        garbage.extend(db.copies.0.take().map(|copies| Garbage::Table(*copies)));
+        garbage.extend(db.copies.0.take().map(|copies| Garbage::table(*copies)));
         let fields = std::mem::take(&mut db.fields);
         self.timed_keys
             .fetch_sub(fields.len() as isize, Ordering::Relaxed);

@@ -9,13 +9,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_base_memory::request::checkpoint_before;
 
 use crate::cold::{ColdRef, ColdValue};
 use crate::encoding::relocate::Relocator;
 use crate::encoding::size_class::MAX_SLAB_CLASS_BYTES;
+use crate::encoding::size_class::round_up;
 use crate::encoding::undo::{UndoOrigin, Undoable};
 use crate::encoding::walked_str::WalkedStr;
 use crate::snapshot::Element;
+use crate::types::extension::ExtensionValue;
 
 use crate::types::extension::Extension;
 use crate::types::hash::Hash;
@@ -50,6 +53,15 @@ impl HeapStr {
         }
     }
 
+    /// Returns the size of the buffer in bytes.
+    fn capacity(&self) -> usize {
+        match self {
+            Self::Shared(b) => b.len(),
+            Self::Owned(v) => v.capacity(),
+            Self::Walked(walked) => walked.text.capacity(),
+        }
+    }
+
     /// Call this before changing the range `bytes`. If a running snapshot has not scanned that range yet, the old
     /// content is saved for the snapshot.
     pub(crate) fn note(&mut self, bytes: &Range<usize>) {
@@ -73,7 +85,7 @@ impl HeapStr {
     /// Returns a reference-counted handle to the bytes. The bytes are copied only if the string is modified later.
     pub fn share(&mut self) -> Bytes {
         match self {
-            Self::Owned(v) => *self = Self::Shared(Bytes::from(std::mem::take(v))),
+            Self::Owned(v) => *self = Self::Shared(Bytes::from(std::mem::take(v).into_boxed_slice())),
             Self::Walked(walked) => return walked.text.share(),
             Self::Shared(_) => {}
         }
@@ -274,20 +286,20 @@ impl ValueRef<'_> {
         }
     }
 
-    /// Estimates the value's memory in bytes, including the part that is stored in its entry.
+    /// Estimates the value's memory in bytes, including the part that is stored in its entry. A string's spare capacity
+    /// is left out, because it would not be stored.
     pub fn estimated_bytes(&self) -> usize {
-        const SAMPLES: usize = 8;
         match self {
             Self::Str { bytes, .. } => bytes.len(),
+            Self::Heap(text) => text.as_slice().len(),
             Self::Cold(v) => v.data().len(),
             Self::Int(_)
-            | Self::Heap(_)
             | Self::List(_)
             | Self::Set(_)
             | Self::Hash(_)
             | Self::Zset(_)
             | Self::Stream(_)
-            | Self::Extension(_) => self.memory_usage(SAMPLES),
+            | Self::Extension(_) => self.memory_usage(),
         }
     }
 
@@ -309,6 +321,7 @@ impl ValueRef<'_> {
 
     /// Returns a copy that shares no memory with this value.
     pub fn deep_copy(&self) -> Value {
+        checkpoint_before(self.memory_usage());
         match self {
             Self::Heap(h) => Value::Heap(Box::new(HeapStr::Shared(h.as_slice().to_vec().into()))),
             Self::Extension(v) => Value::Extension(v.deep_copy()),
@@ -340,18 +353,17 @@ impl ValueRef<'_> {
         }
     }
 
-    /// Estimates the value's memory usage in bytes, excluding the keyspace entry itself. For a collection, `samples` is
-    /// the number of elements to sample (0 means all).
-    pub fn memory_usage(&self, samples: usize) -> usize {
+    /// Returns the value's heap usage in bytes, excluding the keyspace entry itself. Takes constant time.
+    pub fn memory_usage(&self) -> usize {
         match self {
             Self::Int(_) | Self::Str { .. } | Self::Cold(_) => 0,
-            Self::Heap(h) => size_of::<HeapStr>() + h.as_slice().len(),
-            Self::List(v) => v.memory_usage(samples),
-            Self::Set(v) => v.memory_usage(samples),
-            Self::Hash(v) => v.memory_usage(samples),
-            Self::Zset(v) => v.memory_usage(samples),
-            Self::Stream(v) => v.memory_usage(samples),
-            Self::Extension(v) => v.memory_usage(samples),
+            Self::Heap(h) => size_of::<HeapStr>() + round_up(h.capacity()),
+            Self::List(v) => v.memory_usage(),
+            Self::Set(v) => v.memory_usage(),
+            Self::Hash(v) => v.memory_usage(),
+            Self::Zset(v) => v.memory_usage(),
+            Self::Stream(v) => v.memory_usage(),
+            Self::Extension(v) => size_of::<Box<dyn ExtensionValue>>() + v.memory_usage(),
         }
     }
 }

@@ -221,8 +221,9 @@ fn change(d: &mut Data<'_, '_>, kind: &str, at: usize, count: usize, bytes: usiz
             stream
                 .append(next, fields.into_iter(), &StreamLimits::default())
                 .expect("ids ascend");
-            let group = stream.group_mut(b"g").expect("it is there");
+            let mut group = stream.group_mut(b"g").expect("it is there");
             group.acknowledge(StreamId::new(1, at as u64 + 1));
+            drop(group);
             stream.finish(CHANGE, 1);
         }
         "string" => {

@@ -45,7 +45,7 @@ fn an_entry_of_two_small_fields_takes_about_fourteen_bytes() {
     let mut streams: Vec<Stream> = (0..STREAMS).map(|_| Stream::new()).collect();
     fill(&mut streams);
     let each = (resident_bytes() - before) as f64 / ENTRIES as f64;
-    let estimated: usize = streams.iter().map(|stream| stream.memory_usage(0)).sum();
+    let estimated: usize = streams.iter().map(|stream| stream.memory_usage()).sum();
     let estimated = estimated as f64 / ENTRIES as f64;
     println!("resident {each:.1} B, estimated {estimated:.1} B for each entry");
     assert!(each <= MAX_ENTRY_BYTES, "{each:.1} bytes for each entry");

@@ -58,7 +58,7 @@ fn run(name: &str, order: &[usize], score: impl Fn(usize) -> f64) {
         "{:<44} {:7.1} bytes ({:.1} counted, {} allocations)",
         "resident per member",
         (resident() - before) as f64 / MEMBERS as f64,
-        zset.memory_usage(0) as f64 / MEMBERS as f64,
+        zset.memory_usage() as f64 / MEMBERS as f64,
         zset.free_effort(),
     );
     let picks: Vec<usize> = (0..PROBES).map(|_| rng.random_range(0..MEMBERS)).collect();

@@ -4,6 +4,7 @@
 //! Must not know: how memory is measured, the clients that wait for room.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -51,7 +52,7 @@ pub struct Conditions {
     pub limit_bytes: u64,
     /// The idle time after which a value is packed, or `None` if values are not packed.
     pub pack_after: Option<Duration>,
-    /// True while a file is being loaded. Its keys may still claim records that look like garbage.
+    /// True while RDB data is being loaded. Its keys may still claim records that look like garbage.
     pub is_loading: bool,
     /// How accesses are recorded.
     pub access: AccessPolicy,
@@ -145,7 +146,13 @@ impl Cooler {
 
     /// Returns `true` if writers should wait for values to move to disk. Otherwise `maxmemory-policy` applies.
     pub fn can_make_room(&self, tier: &Tier) -> bool {
-        !self.is_exhausted && tier.status() == DiskStatus::Ok
+        let is_reclaimable = |disk: &Arc<Disk>| disk.is_reclaimable(self.cleaning.is_some());
+        !self.is_exhausted && (tier.status() == DiskStatus::Ok || tier.disk.get().is_some_and(is_reclaimable))
+    }
+
+    /// Returns `true` if memory is full of keys and values that cannot move to disk.
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted
     }
 
     /// Returns the memory that could not move to disk when memory was last short, in bytes.
@@ -164,7 +171,9 @@ impl Cooler {
             || (self.is_moving && used_bytes > percent_of(limit_bytes, STOP_PERCENT));
         self.is_exhausted &= self.is_moving;
         let began = Instant::now();
-        let is_urgent = self.can_make_room(tier) && used_bytes > percent_of(limit_bytes, URGENT_PERCENT);
+        let is_urgent = !self.is_exhausted
+            && tier.status() == DiskStatus::Ok
+            && used_bytes > percent_of(limit_bytes, URGENT_PERCENT);
         if !self.is_moving || (!is_urgent && self.move_at.is_some_and(|at| began < at)) {
             return false;
         }

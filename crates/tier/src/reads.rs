@@ -10,8 +10,6 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use holdfast_base_threads::budget::MemoryCharge;
-use holdfast_base_threads::memory;
 use holdfast_storage::cold::{ColdError, ColdForm, ColdRead, ColdRef, ColdSource};
 use holdfast_storage::user_data;
 use holdfast_storage::value::Value;
@@ -71,8 +69,6 @@ struct ReadState {
     started_at: Option<Instant>,
     /// `Ok(None)` once a caller has taken the value.
     result: Option<Result<Option<Value>, ColdError>>,
-    /// The value's memory until it is taken. It cannot move to disk, and must not make the server evict keys.
-    charge: MemoryCharge,
     has_timed_out: bool,
     wakers: Vec<Waker>,
 }
@@ -155,10 +151,6 @@ impl ReadPool {
                 read.queued_at.elapsed().as_micros() as usize,
             );
             let mut state = read.state.lock();
-            let bytes = result
-                .as_ref()
-                .map_or(0, |value| value.as_ref().estimated_bytes());
-            state.charge.set(bytes as u64);
             state.result = Some(result.map(Some));
             let wakers = std::mem::take(&mut state.wakers);
             drop(state);
@@ -168,7 +160,6 @@ impl ReadPool {
     }
 
     fn next_job(&self) -> Option<ReadJob> {
-        memory::publish();
         let mut queue = self.queue.lock();
         self.has_work
             .wait_while(&mut queue, |queue| queue.jobs.is_empty() && !queue.is_closed);
@@ -182,7 +173,11 @@ impl ReadPool {
             *logged_at = Some(Instant::now());
             let (segment, offset) = (job.segment.id, job.place.offset);
             let key = user_data::redact(job.key.escape_ascii());
-            tracing::error!(segment, offset, "Cannot load the key '{key}': {error}");
+            tracing::error!(
+                segment,
+                offset,
+                "Cannot load the key '{key}': {error}. HF.UNREADABLE lists all such keys"
+            );
         }
     }
 }
@@ -265,7 +260,6 @@ impl ColdSource for SegmentSource {
             if let Some(Ok(value)) = &mut state.result
                 && let Some(value) = value.take()
             {
-                state.charge.set(0);
                 return Ok(value);
             }
         }

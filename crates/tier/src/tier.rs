@@ -102,6 +102,16 @@ impl Tier {
             .map_or(DiskStatus::Off, |disk| *disk.status.lock())
     }
 
+    /// Returns `true` if the disk is full, and will have room again once enough keys on it have been removed.
+    pub fn needs_garbage(&self) -> bool {
+        self.disk.get().is_some_and(|disk| disk.needs_garbage())
+    }
+
+    /// Returns `true` if the disk is full, and the [`crate::Cooler`] can make room on it.
+    pub fn is_reclaimable(&self) -> bool {
+        self.disk.get().is_some_and(|disk| disk.is_reclaimable(false))
+    }
+
     /// Returns what the cold values take.
     pub fn usage(&self) -> TierUsage {
         let mut usage = TierUsage::default();
@@ -196,11 +206,11 @@ impl Tier {
 
     /// Removes unused segments, and checks whether a disk that was full or failing can be used again.
     pub(crate) fn maintain(&self, disk: &Disk) {
-        disk.remove_unused();
+        let has_freed = disk.remove_unused();
         let Output {
             compressor, writer, ..
         } = &mut *self.output.lock();
-        writer.maintain(disk, compressor.dictionary());
+        writer.maintain(disk, compressor.dictionary(), has_freed);
     }
 }
 

@@ -30,10 +30,17 @@ const SMALL_SEGMENT_DIVISOR: u64 = 512;
 const SMALL_SEGMENT_BYTES: u64 = 16 << 20;
 /// Only cleaning may use this fraction of the limit, because it must write before it can free a segment.
 const RESERVE_DIVISOR: u64 = 16;
+
+/// A full disk is cleaned once this fraction of it is garbage. Keys are evicted until then. With less garbage, cleaning
+/// would copy too much for each byte that it frees.
+const MIN_GARBAGE_DIVISOR: u64 = 16;
 /// The most bytes that are left free in the file system for cleaning and for other files, besides one segment.
 const MAX_FREE_RESERVE_BYTES: u64 = 256 << 20;
 /// The time after which a refused write is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The shortest time between two log lines about a disk that keeps filling up.
+const STATUS_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// The time after which a segment that cleaning could not free is cleaned again. It doubles with each attempt.
 const RECLEAN_DELAY: Duration = Duration::from_secs(2);
 const MAX_RECLEAN_DOUBLINGS: u32 = 10;
@@ -63,6 +70,8 @@ pub(crate) struct Disk {
     pub(crate) default_max_bytes: u64,
     pub(crate) encrypts: AtomicBool,
     pub(crate) status: Mutex<DiskStatus>,
+    /// The number of logged changes of `status`, and the time of the last.
+    logged_changes: Mutex<(u8, Instant)>,
     counters: Arc<TierCounters>,
 }
 
@@ -111,6 +120,7 @@ impl Disk {
             max_bytes: AtomicU64::new(0),
             encrypts: AtomicBool::new(false),
             status: Mutex::new(DiskStatus::Ok),
+            logged_changes: Mutex::new((0, Instant::now())),
             counters: Arc::clone(counters),
         })
     }
@@ -132,6 +142,13 @@ impl Disk {
         let segments = self.segments.lock();
         let dead = (segments.iter()).filter(|listed| listed.is_retained && listed.group.values() == 0);
         dead.map(|listed| listed.segment.len()).sum()
+    }
+
+    /// Returns the bytes of the segments whose garbage cleaning can remove.
+    fn cleanable_bytes(&self) -> u64 {
+        self.file_bytes
+            .load(Relaxed)
+            .saturating_sub(self.retained_bytes())
     }
 
     /// See [`crate::Tier::waits_for_new_base`]. Cleaning can free this much with half of its reserve.
@@ -225,45 +242,74 @@ impl Disk {
     }
 
     /// Starts to scan the segment that should be cleaned next, if any. That is the emptiest, once a third of all bytes
-    /// are garbage or the disk is full. A segment is cleaned in any case if it is small, or lacks the configured
+    /// are garbage, or a sixteenth of a full disk. A segment is cleaned in any case if it is small, or lacks the configured
     /// encryption.
     pub(crate) fn start_cleaning(&self) -> Option<SegmentScan> {
         if self.waits_for_new_base() {
             return None;
         }
         let is_full = *self.status.lock() == DiskStatus::Full;
-        let file_bytes = (self.file_bytes.load(Relaxed)).saturating_sub(self.retained_bytes());
+        let file_bytes = self.cleanable_bytes();
         let (now, encrypts) = (Instant::now(), self.encrypts.load(Relaxed));
         let mut segments = self.segments.lock();
         let live_bytes: u64 = segments.iter().map(|listed| listed.group.bytes()).sum();
-        let wants_room = is_full || 3 * live_bytes < 2 * file_bytes;
+        let wants_room =
+            (is_full && has_enough_garbage(live_bytes, file_bytes)) || 3 * live_bytes < 2 * file_bytes;
         let small_bytes = (file_bytes / SMALL_SEGMENT_DIVISOR).min(SMALL_SEGMENT_BYTES);
-        let live_eighths =
-            |listed: &ListedSegment| 8.0 * listed.group.bytes() as f64 / listed.segment.len().max(1) as f64;
         let is_due = |listed: &&mut ListedSegment| {
             let is_exposed = encrypts && !listed.segment.is_encrypted();
             let is_small = listed.segment.len() < small_bytes && !is_full;
             listed.group.values() > 0
                 && listed.clean_after <= now
-                && (is_exposed || is_small || (wants_room && live_eighths(listed) <= 7.0))
+                && (is_exposed || is_small || (wants_room && listed.is_worth_cleaning(is_full)))
         };
         let (_newest, older) = segments.split_last_mut()?;
         let due = older.iter_mut().filter(is_due);
-        let listed = due.min_by(|a, b| live_eighths(a).total_cmp(&live_eighths(b)))?;
+        let listed = due.min_by(|a, b| a.live_share().total_cmp(&b.live_share()))?;
         listed.clean_after = now + RECLEAN_DELAY * (1 << listed.cleanings.min(MAX_RECLEAN_DOUBLINGS));
         listed.cleanings += 1;
         Some(SegmentScan::new(&listed.segment, &listed.group))
     }
 
-    /// Removes the segments that nothing uses.
-    pub(crate) fn remove_unused(&self) {
-        let is_unused =
-            |listed: &mut ListedSegment| !listed.is_retained && Arc::strong_count(&listed.group) == 1;
-        let unused: Vec<_> = self.segments.lock().extract_if(.., is_unused).collect();
-        for ListedSegment { segment, .. } in unused {
+    /// Returns `true` if the disk is full, and has too little garbage to make room.
+    pub(crate) fn needs_garbage(&self) -> bool {
+        let live_bytes = || {
+            self.segments
+                .lock()
+                .iter()
+                .map(|listed| listed.group.bytes())
+                .sum()
+        };
+        let is_full = *self.status.lock() == DiskStatus::Full;
+        is_full && !has_enough_garbage(live_bytes(), self.cleanable_bytes())
+    }
+
+    /// Returns `true` if the disk is full, and removing or cleaning a segment will make room.
+    pub(crate) fn is_reclaimable(&self, is_cleaning: bool) -> bool {
+        if *self.status.lock() != DiskStatus::Full {
+            return false;
+        }
+        let may_clean = !self.needs_garbage() && !self.waits_for_new_base();
+        let (now, segments) = (Instant::now(), self.segments.lock());
+        let is_due = |listed: &ListedSegment| {
+            listed.group.values() > 0 && listed.clean_after <= now && listed.is_worth_cleaning(true)
+        };
+        segments.iter().any(ListedSegment::is_unused)
+            || (may_clean && (is_cleaning || segments.iter().rev().skip(1).any(is_due)))
+    }
+
+    /// Removes the segments that nothing uses. Returns `true` if there were any.
+    pub(crate) fn remove_unused(&self) -> bool {
+        let unused: Vec<_> = self
+            .segments
+            .lock()
+            .extract_if(.., |listed| listed.is_unused())
+            .collect();
+        for ListedSegment { segment, .. } in &unused {
             self.remove_file(segment.id);
             self.file_bytes.fetch_sub(segment.len(), Relaxed);
         }
+        !unused.is_empty()
     }
 
     pub(crate) fn remove_file(&self, id: u64) {
@@ -273,9 +319,16 @@ impl Disk {
     }
 
     fn set_status(&self, status: DiskStatus, reason: &dyn std::fmt::Display) {
-        if std::mem::replace(&mut *self.status.lock(), status) == status {
+        let old = std::mem::replace(&mut *self.status.lock(), status);
+        // A cache with a full disk changes between these two states all the time.
+        let is_routine = [old, status]
+            .iter()
+            .all(|status| matches!(status, DiskStatus::Ok | DiskStatus::Full));
+        let mut logged = self.logged_changes.lock();
+        if old == status || (is_routine && logged.0 >= 2 && logged.1.elapsed() < STATUS_LOG_INTERVAL) {
             return;
         }
+        *logged = (logged.0.saturating_add(1), Instant::now());
         match status {
             DiskStatus::Ok | DiskStatus::Off => tracing::info!("Values can move to tier-dir again"),
             DiskStatus::Full | DiskStatus::Failing => tracing::warn!(
@@ -283,6 +336,25 @@ impl Disk {
             ),
         }
     }
+}
+
+impl ListedSegment {
+    fn is_unused(&self) -> bool {
+        !self.is_retained && Arc::strong_count(&self.group) == 1
+    }
+
+    fn live_share(&self) -> f64 {
+        self.group.bytes() as f64 / self.segment.len().max(1) as f64
+    }
+
+    fn is_worth_cleaning(&self, is_disk_full: bool) -> bool {
+        let divisor = if is_disk_full { MIN_GARBAGE_DIVISOR } else { 8 };
+        self.live_share() <= 1.0 - 1.0 / divisor as f64
+    }
+}
+
+fn has_enough_garbage(live_bytes: u64, file_bytes: u64) -> bool {
+    live_bytes <= file_bytes - file_bytes / MIN_GARBAGE_DIVISOR
 }
 
 impl Drop for Disk {
@@ -340,10 +412,11 @@ impl Writer {
     }
 
     /// Checks whether a disk that was full or failing can be used again, and lets go of an unused or exposed segment.
-    pub(crate) fn maintain(&mut self, disk: &Disk, dictionary: &Arc<Dictionary>) {
-        let (bytes, is_due) = self
-            .refused
-            .map_or((0, false), |(bytes, at)| (bytes, at <= Instant::now()));
+    /// `has_freed` is true if segments have just been removed.
+    pub(crate) fn maintain(&mut self, disk: &Disk, dictionary: &Arc<Dictionary>, has_freed: bool) {
+        let (bytes, is_due) = self.refused.map_or((0, false), |(bytes, at)| {
+            (bytes, has_freed || at <= Instant::now())
+        });
         let is_exposed = |open: &OpenSegment| disk.encrypts.load(Relaxed) && !open.segment.is_encrypted();
         let newest_is_exposed = || {
             disk.segments

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use holdfast_storage::encoding::measured::{Measured, Part};
+
 use crate::chunk::ArrayChunk;
 
 /// The highest valid index. With this limit, the length of an array fits into a `u64`.
@@ -21,6 +23,8 @@ pub(crate) const MAX_INDEX: u64 = u64::MAX - 1;
 pub(crate) struct SparseArray {
     /// The chunks, keyed by their first index.
     chunks: BTreeMap<u64, Arc<ArrayChunk>>,
+    /// The heap usage of the chunks.
+    bytes: usize,
     count: usize,
     /// The index that ARINSERT writes next. It exceeds [`MAX_INDEX`] when no index is left.
     pub(crate) cursor: u64,
@@ -46,6 +50,22 @@ impl SparseArray {
 
     pub(crate) fn chunks(&self) -> impl ExactSizeIterator<Item = &ArrayChunk> {
         self.chunks.values().map(Arc::as_ref)
+    }
+
+    /// Returns the heap usage of all chunks.
+    pub(crate) fn chunk_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn add_chunk(&mut self, chunk: Arc<ArrayChunk>) {
+        self.bytes += chunk.memory_usage();
+        self.chunks.insert(chunk.first(), chunk);
+    }
+
+    fn take_chunk(&mut self, key: u64) -> Option<Arc<ArrayChunk>> {
+        self.chunks
+            .remove(&key)
+            .inspect(|chunk| self.bytes -= chunk.memory_usage())
     }
 
     /// Copies the chunks that this array shares with a clone.
@@ -88,7 +108,7 @@ impl SparseArray {
         if let Some((_, chunk)) = self.chunks.range_mut(..=index).next_back()
             && chunk.can_set(index, value)
         {
-            let old_size = Arc::make_mut(chunk).set(index, value);
+            let old_size = Measured::new(Arc::make_mut(chunk), &mut self.bytes).set(index, value);
             if old_size.is_some_and(|size| size > value.len()) {
                 self.merge_around(index);
             }
@@ -97,7 +117,7 @@ impl SparseArray {
         }
         let is_new = self.remove(index..=index) == 0;
         self.split_at(index);
-        self.chunks.insert(index, Arc::new(ArrayChunk::new(index, value)));
+        self.add_chunk(Arc::new(ArrayChunk::new(index, value)));
         self.count += 1;
         self.merge_around(index);
         is_new
@@ -115,11 +135,11 @@ impl SparseArray {
         let mut removed = 0;
         for (key, positions) in affected {
             removed += positions.len();
-            if let Some(mut chunk) = self.chunks.remove(&key)
+            if let Some(mut chunk) = self.take_chunk(key)
                 && positions.len() < chunk.len()
             {
                 Arc::make_mut(&mut chunk).remove(positions);
-                self.chunks.insert(chunk.first(), chunk);
+                self.add_chunk(chunk);
             }
         }
         if removed > 0 {
@@ -173,8 +193,8 @@ impl SparseArray {
             && chunk.last() > index
         {
             let (Ok(position) | Err(position)) = chunk.find(index);
-            let tail = Arc::make_mut(chunk).split_off(position);
-            self.chunks.insert(tail.first(), Arc::new(tail));
+            let tail = Measured::new(Arc::make_mut(chunk), &mut self.bytes).split_off(position);
+            self.add_chunk(Arc::new(tail));
         }
     }
 
@@ -197,8 +217,8 @@ impl SparseArray {
                 return;
             };
             if chunk.can_append(next) {
-                Arc::make_mut(chunk).append(next);
-                self.chunks.remove(&next_key);
+                Measured::new(Arc::make_mut(chunk), &mut self.bytes).append(next);
+                self.take_chunk(next_key);
             } else {
                 key = next_key;
             }

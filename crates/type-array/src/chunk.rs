@@ -4,6 +4,9 @@
 
 use std::ops::{Range, RangeInclusive};
 
+use holdfast_storage::encoding::measured::Part;
+use holdfast_storage::encoding::size_class::round_up;
+
 /// Maximum number of elements in a chunk.
 pub(crate) const MAX_ELEMENTS: usize = 128;
 /// Maximum total size of the values in a chunk. A larger value has a chunk of its own.
@@ -50,14 +53,6 @@ impl ArrayChunk {
 
     pub(crate) fn is_dense(&self) -> bool {
         self.indexes.is_empty()
-    }
-
-    /// Returns the size of the chunk and its buffers in bytes.
-    pub(crate) fn memory_usage(&self) -> usize {
-        size_of::<Self>()
-            + self.indexes.capacity() * size_of::<u64>()
-            + self.starts.capacity() * size_of::<u16>()
-            + self.bytes.capacity()
     }
 
     pub(crate) fn index(&self, position: usize) -> u64 {
@@ -182,5 +177,18 @@ impl ArrayChunk {
             self.indexes.clear();
         }
         self.indexes.shrink_to_fit();
+    }
+}
+
+impl Part for ArrayChunk {
+    fn memory_usage(&self) -> usize {
+        /// Approximate size of a chunk's reference counts and B-tree entry.
+        const OVERHEAD_BYTES: usize = 48;
+        let buffers = [
+            size_of_val(&*self.indexes),
+            size_of_val(&*self.starts),
+            self.bytes.len(),
+        ];
+        OVERHEAD_BYTES + size_of::<Self>() + buffers.map(round_up).iter().sum::<usize>()
     }
 }

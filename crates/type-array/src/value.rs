@@ -11,8 +11,6 @@ use crate::array::SparseArray;
 
 /// Approximate size of the B-tree's root node.
 const ROOT_BYTES: usize = 192;
-/// Approximate size of a chunk's reference counts and B-tree entry.
-const CHUNK_OVERHEAD_BYTES: usize = 48;
 /// DEBUG DIGEST matches Redis only for arrays with at most this many empty slots. Redis hashes every empty slot, which
 /// takes too long for a very sparse array.
 const MAX_DIGESTED_EMPTY_SLOTS: u64 = 1 << 20;
@@ -44,15 +42,8 @@ impl ExtensionValue for SparseArray {
         Extension::new(self.clone())
     }
 
-    fn memory_usage(&self, samples: usize) -> usize {
-        let chunks = self.chunks().len();
-        let samples = if samples == 0 { chunks } else { samples.min(chunks) };
-        let sampled: usize = self
-            .chunks()
-            .take(samples)
-            .map(|chunk| chunk.memory_usage() + CHUNK_OVERHEAD_BYTES)
-            .sum();
-        size_of::<Self>() + ROOT_BYTES + sampled / samples.max(1) * chunks
+    fn memory_usage(&self) -> usize {
+        size_of::<Self>() + ROOT_BYTES + self.chunk_bytes()
     }
 
     fn free_effort(&self) -> usize {

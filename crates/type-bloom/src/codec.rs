@@ -24,7 +24,8 @@ use holdfast_sketch_support::{SizeLimit, chunks};
 use holdfast_storage::types::extension::Extension;
 use holdfast_storage::value::ExtensionKind;
 
-use crate::filter::{BloomFilter, BloomGrowth, BloomLayer, LAYER_HEADER_BYTES, MAX_LAYERS};
+use crate::filter::{BloomFilter, BloomGrowth, MAX_LAYERS};
+use crate::layer::{BloomLayer, LAYER_HEADER_BYTES};
 
 const VERSION: u8 = 1;
 
@@ -64,7 +65,7 @@ pub(crate) fn header_chunk(filter: &BloomFilter) -> Vec<u8> {
     bytes.extend([error_rate, tightening].map(f64::to_le_bytes).as_flattened());
     for layer in &filter.layers {
         bytes.extend((layer.bit_bytes() as u64).to_le_bytes());
-        bytes.extend(layer.parts().0);
+        bytes.extend(&*layer.table.slice(0..LAYER_HEADER_BYTES));
         bytes.extend([layer.items, layer.capacity].map(u64::to_le_bytes).as_flattened());
     }
     bytes
@@ -153,7 +154,7 @@ fn write(out: &mut RdbWriter<&mut dyn Write>, value: &Extension) -> io::Result<(
         if position == filter.layers.len() {
             fields.unsigned(layer.items)?;
         }
-        fields.string(layer.as_bytes())?;
+        layer.table.save(&mut fields)?;
     }
     fields.end()
 }
@@ -194,8 +195,8 @@ mod tests {
         bytes.push(1);
         bytes.extend((filter.layers.len() as u64).to_le_bytes());
         for layer in &filter.layers {
-            bytes.extend((layer.as_bytes().len() as u64).to_le_bytes());
-            bytes.extend(layer.as_bytes());
+            bytes.extend((layer.table.size() as u64).to_le_bytes());
+            bytes.extend(&*layer.table.slice(0..layer.table.size()));
             bytes.extend([layer.items, layer.capacity].map(u64::to_le_bytes).as_flattened());
         }
         bytes

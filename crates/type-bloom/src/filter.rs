@@ -9,29 +9,22 @@
 //!
 //! Must not know: commands, encodings.
 
-use std::sync::Arc;
-
-use bloomfilter::Bloom;
 use holdfast_storage::data::ExtensionCollection;
 use holdfast_storage::digest::ValueDigest;
 use holdfast_storage::types::extension::{Extension, ExtensionValue};
 use holdfast_storage::value::ExtensionKind;
+
+use crate::layer::{BloomLayer, BloomSeed, LAYER_HEADER_BYTES};
 
 /// Maximum number of layers in a filter. The limit exists because a lookup may visit every layer. With the default
 /// tightening ratio, the error rate reaches zero before this limit.
 pub(crate) const MAX_LAYERS: usize = 1024;
 
 /// Maximum number of items in one layer. It ensures that the total capacity of a filter fits in an integer reply.
-const MAX_CAPACITY: u64 = i64::MAX as u64 / MAX_LAYERS as u64;
+pub(crate) const MAX_CAPACITY: u64 = i64::MAX as u64 / MAX_LAYERS as u64;
 
-/// Maximum number of hash functions in a loaded layer. Even the smallest possible error rate needs slightly fewer.
-const MAX_HASH_FUNCTIONS: u32 = 1100;
-
-/// The size of the header in [`BloomLayer::as_bytes`].
-pub(crate) const LAYER_HEADER_BYTES: usize = 45;
-
-/// The seed of the hash functions. It is random by default, so that clients cannot choose items that collide.
-pub(crate) type BloomSeed = [u8; 32];
+/// The size of the allocation through which clones share a table, in bytes.
+const SHARING_BYTES: usize = 40;
 
 /// The position in a generated seed of the requested error rate, a little-endian `f64`. The rest is random.
 const RATE_IN_SEED: usize = 24;
@@ -52,14 +45,6 @@ pub(crate) struct BloomGrowth {
     pub(crate) tightening: f64,
     /// Each layer's capacity is the previous layer's capacity times this factor. 0 means that the filter does not grow.
     pub(crate) expansion: u32,
-}
-
-/// One fixed-size Bloom filter. Clones share the bitmap copy-on-write.
-#[derive(Clone, Debug)]
-pub(crate) struct BloomLayer {
-    bits: Arc<Bloom<[u8]>>,
-    pub(crate) capacity: u64,
-    pub(crate) items: u64,
 }
 
 /// The reason why a layer cannot be added to a filter.
@@ -102,7 +87,7 @@ impl BloomFilter {
 
     /// Returns `false` if the item was definitely never added.
     pub(crate) fn may_contain(&self, item: &[u8]) -> bool {
-        self.layers.iter().rev().any(|layer| layer.bits.check(item))
+        self.layers.iter().rev().any(|layer| layer.may_contain(item))
     }
 
     /// Adds an item. Returns `false` if it appears to be present already. `max_bytes` limits the total size of the
@@ -115,8 +100,7 @@ impl BloomFilter {
             self.grow(max_bytes)?;
         }
         let last = self.layers.last_mut().expect("a filter has a layer");
-        last.bits_mut().set(item);
-        last.items += 1;
+        last.add(item);
         Ok(true)
     }
 
@@ -128,9 +112,7 @@ impl BloomFilter {
     /// Returns the error rate that the filter's creator asked for.
     pub(crate) fn requested_rate(&self) -> f64 {
         let first = &self.layers[0];
-        let recorded = first.bits.seed()[RATE_IN_SEED..]
-            .try_into()
-            .map(f64::from_le_bytes);
+        let recorded = first.seed[RATE_IN_SEED..].try_into().map(f64::from_le_bytes);
         let explains_first_layer = |&error_rate: &f64| {
             let requested = BloomGrowth {
                 error_rate,
@@ -151,13 +133,7 @@ impl BloomFilter {
 
     /// Replaces the bytes at `offset` in the bitmap of layer number `index`. They must lie within the bitmap.
     pub(crate) fn overwrite(&mut self, index: usize, offset: usize, piece: &[u8]) {
-        // `Bloom` gives no mutable access to its bytes, but taking it apart copies nothing.
-        let mut layer = self.layers.remove(index);
-        let mut bytes =
-            Arc::try_unwrap(layer.bits).map_or_else(|shared| shared.to_bytes(), Bloom::into_bytes);
-        bytes[LAYER_HEADER_BYTES + offset..][..piece.len()].copy_from_slice(piece);
-        layer.bits = Arc::new(Bloom::from_bytes(bytes).expect("the header is unchanged"));
-        self.layers.insert(index, layer);
+        self.layers[index].table.write(LAYER_HEADER_BYTES + offset, piece);
     }
 
     fn last(&self) -> &BloomLayer {
@@ -170,7 +146,7 @@ impl BloomFilter {
         let bytes = self
             .growth
             .layer_bytes(self.layers.len(), capacity, max_bytes.saturating_sub(used))?;
-        let layer = BloomLayer::new(bytes, capacity, &self.last().bits.seed());
+        let layer = BloomLayer::new(bytes, capacity, &self.last().seed);
         self.layers.push(layer);
         Ok(())
     }
@@ -233,7 +209,7 @@ impl BloomGrowth {
         if capacity > MAX_CAPACITY {
             return Err(GrowthError::TooLarge);
         }
-        let bytes = Bloom::<[u8]>::compute_bitmap_size(capacity as usize, error_rate).max(1);
+        let bytes = BloomLayer::bytes_for(capacity, error_rate);
         (bytes <= max_bytes).then_some(bytes).ok_or(GrowthError::TooLarge)
     }
 }
@@ -245,59 +221,6 @@ impl Default for BloomGrowth {
             tightening: 0.5,
             expansion: 2,
         }
-    }
-}
-
-impl BloomLayer {
-    fn new(bytes: usize, capacity: u64, seed: &BloomSeed) -> Self {
-        let bits = Bloom::new_with_seed(bytes, capacity as usize, seed).expect("the size is positive");
-        Self {
-            bits: Arc::new(bits),
-            capacity,
-            items: 0,
-        }
-    }
-
-    /// Restores a layer from untrusted `bytes` in the format of [`Self::as_bytes`]. Returns `None` if the layer is
-    /// invalid.
-    pub(crate) fn from_bytes(bytes: Vec<u8>, capacity: u64, items: u64) -> Option<Self> {
-        let bits = Bloom::from_bytes(bytes).ok()?;
-        let is_valid = bits.len() >= u8::BITS.into()
-            && bits.number_of_hash_functions() <= MAX_HASH_FUNCTIONS
-            && (1..=MAX_CAPACITY).contains(&capacity)
-            && items <= capacity;
-        is_valid.then(|| Self {
-            bits: Arc::new(bits),
-            capacity,
-            items,
-        })
-    }
-
-    /// Returns the serialized layer: a header with the seed and the number of hash functions, followed by the bitmap.
-    pub(crate) fn as_bytes(&self) -> &[u8] {
-        self.bits.as_slice()
-    }
-
-    /// Works like `Arc::make_mut`, which is not available because `Bloom<[u8]>` does not implement `Clone`.
-    fn bits_mut(&mut self) -> &mut Bloom<[u8]> {
-        if Arc::get_mut(&mut self.bits).is_none() {
-            self.bits =
-                Arc::new(Bloom::from_slice(self.as_bytes()).expect("the bytes come from a valid filter"));
-        }
-        Arc::get_mut(&mut self.bits).expect("the bits are no longer shared")
-    }
-
-    /// Returns the header and the bitmap of [`Self::as_bytes`].
-    pub(crate) fn parts(&self) -> (&[u8], &[u8]) {
-        self.as_bytes().split_at(LAYER_HEADER_BYTES)
-    }
-
-    pub(crate) fn hash_functions(&self) -> u32 {
-        self.bits.number_of_hash_functions()
-    }
-
-    pub(crate) fn bit_bytes(&self) -> usize {
-        (self.bits.len() / 8) as usize
     }
 }
 
@@ -326,7 +249,7 @@ impl ExtensionValue for BloomFilter {
 
     fn deep_copy(&self) -> Extension {
         let mut copy = self.clone();
-        copy.layers.iter_mut().for_each(|layer| _ = layer.bits_mut());
+        copy.layers.iter_mut().for_each(|layer| _ = layer.table.unshare());
         Extension::new(copy)
     }
 
@@ -339,9 +262,13 @@ impl ExtensionValue for BloomFilter {
         size_of_val(&*self.layers) + self.layers.last().map_or(0, BloomLayer::bit_bytes)
     }
 
-    fn memory_usage(&self, _samples: usize) -> usize {
-        let layer_bytes =
-            |layer: &BloomLayer| size_of_val(layer) + size_of_val(&*layer.bits) + layer.as_bytes().len();
+    fn fork(&mut self) -> Extension {
+        self.layers.iter_mut().for_each(|layer| layer.table.settle());
+        self.duplicate()
+    }
+
+    fn memory_usage(&self) -> usize {
+        let layer_bytes = |layer: &BloomLayer| size_of_val(layer) + SHARING_BYTES + layer.table.size();
         size_of::<Self>() + self.layers.iter().map(layer_bytes).sum::<usize>()
     }
 
@@ -354,7 +281,7 @@ impl ExtensionValue for BloomFilter {
         digest.item(&self.growth.tightening.to_le_bytes());
         digest.item(&self.growth.expansion.to_le_bytes());
         for layer in &self.layers {
-            digest.item(layer.as_bytes());
+            layer.table.pieces().for_each(|piece| digest.item(&piece));
             digest.item(&layer.capacity.to_le_bytes());
             digest.item(&layer.items.to_le_bytes());
         }

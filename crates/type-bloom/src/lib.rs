@@ -9,6 +9,7 @@
 mod codec;
 mod commands;
 mod filter;
+mod layer;
 
 pub use codec::CODEC;
 pub use commands::COMMANDS;

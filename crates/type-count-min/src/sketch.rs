@@ -13,7 +13,7 @@ use holdfast_rdb::RdbError;
 use holdfast_rdb::module::{ModuleReader, ModuleWriter};
 use holdfast_sketch_support::hash::ItemHash;
 use holdfast_sketch_support::syntax::MAX_DEPTH;
-use holdfast_sketch_support::{SizeLimit, Sketch};
+use holdfast_sketch_support::{SizeLimit, Sketch, Table};
 use holdfast_storage::value::ExtensionKind;
 
 /// The valid sizes of a counter, in bytes.
@@ -29,7 +29,7 @@ pub(crate) struct CountMin {
     /// The sum of all increments.
     pub(crate) count: u64,
     /// The little-endian counters, row by row.
-    cells: Vec<u8>,
+    cells: Table,
 }
 
 /// The dimensions of a sketch.
@@ -48,7 +48,7 @@ impl CountMin {
         Ok(Self {
             shape,
             count: 0,
-            cells: vec![0; shape.bytes()],
+            cells: Table::zeroed(shape.bytes()),
         })
     }
 
@@ -76,7 +76,7 @@ impl CountMin {
         let mut merged = Self {
             shape,
             count,
-            cells: vec![0; shape.bytes()],
+            cells: Table::zeroed(shape.bytes()),
         };
         for index in 0..shape.width * shape.depth {
             merged.set_cell(index, sum(shape.max_cell(), &|source| source.cell(index))?);
@@ -105,13 +105,13 @@ impl CountMin {
 
     fn cell(&self, index: usize) -> u64 {
         let (size, mut bytes) = (self.shape.cell_bytes(), [0; 8]);
-        bytes[..size].copy_from_slice(&self.cells[index * size..][..size]);
+        self.cells.read(index * size, &mut bytes[..size]);
         u64::from_le_bytes(bytes)
     }
 
     fn set_cell(&mut self, index: usize, value: u64) {
         let size = self.shape.cell_bytes();
-        self.cells[index * size..][..size].copy_from_slice(&value.to_le_bytes()[..size]);
+        self.cells.write(index * size, &value.to_le_bytes()[..size]);
     }
 }
 
@@ -156,7 +156,11 @@ impl Sketch for CountMin {
     const EXISTS: &str = "CMS: key already exists";
 
     fn content_bytes(&self) -> usize {
-        self.cells.len()
+        self.cells.size()
+    }
+
+    fn tables(&mut self) -> &mut [Table] {
+        std::slice::from_mut(&mut self.cells)
     }
 
     fn read(fields: &mut ModuleReader<'_>) -> Result<Option<Self>, RdbError> {
@@ -165,13 +169,12 @@ impl Sketch for CountMin {
             depth: fields.unsigned()? as usize,
             cell_size: Some(fields.unsigned()? as usize).filter(|size| *size > 0),
         };
-        let (count, mut cells) = (fields.unsigned()?, fields.string()?);
-        cells.shrink_to_fit();
+        let (count, cells) = (fields.unsigned()?, Table::from(fields.string()?));
         let is_valid = shape.width > 0
             && (1..=MAX_DEPTH).contains(&shape.depth)
             && CELL_SIZES.contains(&shape.cell_bytes())
             && count <= MAX_COUNT
-            && cells.len() == shape.bytes();
+            && cells.size() == shape.bytes();
         Ok(is_valid.then_some(Self { shape, count, cells }))
     }
 
@@ -180,7 +183,7 @@ impl Sketch for CountMin {
         fields.unsigned(self.shape.depth as u64)?;
         fields.unsigned(self.shape.cell_size.unwrap_or(0) as u64)?;
         fields.unsigned(self.count)?;
-        fields.string(&self.cells)
+        self.cells.save(fields)
     }
 }
 

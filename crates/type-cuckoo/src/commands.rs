@@ -186,7 +186,7 @@ const SCANDUMP: Command = Command {
             ctx.reply,
             args,
             || filter.header_chunk(),
-            filter.layers.iter().map(Vec::as_slice),
+            filter.layers.iter().map(|layer| (layer, 0)),
         )?;
         Ok(Outcome::Done)
     },
@@ -352,8 +352,8 @@ fn load_chunk(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
         Chunk::Piece(piece) => {
             keys::change(&mut ctx.data, key, event, |filter: &mut CuckooFilter| {
-                let (layer, offset) = piece.locate(filter.layers.iter().map(Vec::len))?;
-                filter.layers[layer][offset..][..piece.bytes.len()].copy_from_slice(piece.bytes);
+                let (layer, offset) = piece.locate(filter.layers.iter().map(|layer| layer.size()))?;
+                filter.layers[layer].write(offset, piece.bytes);
                 Ok(1)
             })?;
         }

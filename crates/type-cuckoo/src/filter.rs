@@ -15,7 +15,7 @@ use holdfast_commands::error::CmdError;
 use holdfast_rdb::RdbError;
 use holdfast_rdb::module::{ModuleReader, ModuleWriter};
 use holdfast_sketch_support::hash::{ItemHash, mix};
-use holdfast_sketch_support::{SizeLimit, Sketch, chunks};
+use holdfast_sketch_support::{SizeLimit, Sketch, Table, chunks};
 use holdfast_storage::value::ExtensionKind;
 
 pub(crate) const BUCKET_SIZES: RangeInclusive<usize> = 1..=255;
@@ -32,7 +32,7 @@ const EMPTY: u8 = 0;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CuckooFilter {
     pub(crate) shape: CuckooShape,
-    pub(crate) layers: Vec<Vec<u8>>,
+    pub(crate) layers: Vec<Table>,
     pub(crate) items: u64,
     pub(crate) deletions: u64,
 }
@@ -78,7 +78,7 @@ impl CuckooFilter {
         limit.check(sizes.clone().fold(0, usize::saturating_add))?;
         Ok(Self {
             shape,
-            layers: sizes.map(|bytes| vec![EMPTY; bytes]).collect(),
+            layers: sizes.map(Table::zeroed).collect(),
             items: 0,
             deletions: 0,
         })
@@ -87,7 +87,7 @@ impl CuckooFilter {
     /// Returns how often the item may have been added. The result is never too low.
     pub(crate) fn count(&self, item: Fingerprint) -> usize {
         self.slots(item)
-            .filter(|&(layer, slot)| self.layers[layer][slot] == item.byte)
+            .filter(|&(layer, slot)| self.layers[layer].get(slot) == item.byte)
             .count()
     }
 
@@ -99,7 +99,7 @@ impl CuckooFilter {
     /// Adds an item, even if it is present. If there is no room, the filter stays unchanged.
     pub(crate) fn add(&mut self, item: Fingerprint, budget: &mut InsertBudget) -> Result<(), CmdError> {
         if let Some((layer, slot)) = self.find(item, EMPTY) {
-            self.layers[layer][slot] = item.byte;
+            self.layers[layer].write(slot, &[item.byte]);
         } else if budget.is_spent {
             return Err(full());
         } else if !self.displace(item, &mut budget.moves) {
@@ -116,7 +116,7 @@ impl CuckooFilter {
         let Some((layer, slot)) = self.find(item, item.byte) else {
             return false;
         };
-        self.layers[layer][slot] = EMPTY;
+        self.layers[layer].write(slot, &[EMPTY]);
         // The counts of a forged header may have any value.
         self.items = self.items.saturating_sub(1);
         self.deletions = self.deletions.saturating_add(1);
@@ -184,7 +184,7 @@ impl CuckooFilter {
     /// Returns the layer and the position of the first of the item's slots that holds `byte`.
     fn find(&self, item: Fingerprint, byte: u8) -> Option<(usize, usize)> {
         self.slots(item)
-            .find(|&(layer, slot)| self.layers[layer][slot] == byte)
+            .find(|&(layer, slot)| self.layers[layer].get(slot) == byte)
     }
 
     /// Returns the layer and the position of each slot that may hold the item, from the newest layer to the oldest.
@@ -201,7 +201,7 @@ impl CuckooFilter {
 
     fn bucket(&self, layer: usize, item: Fingerprint) -> Range<usize> {
         let size = self.shape.bucket_size;
-        let start = (item.bucket_hash as usize & (self.layers[layer].len() / size - 1)) * size;
+        let start = (item.bucket_hash as usize & (self.layers[layer].size() / size - 1)) * size;
         start..start + size
     }
 
@@ -214,17 +214,17 @@ impl CuckooFilter {
             *moves -= 1;
             let choice = mix(seed.wrapping_add(step as u64)) as usize % self.shape.bucket_size;
             let slot = self.bucket(last, item).start + choice;
-            std::mem::swap(&mut item.byte, &mut self.layers[last][slot]);
+            item.byte = exchange(&mut self.layers[last], slot, item.byte);
             moved.push(slot);
             item = item.in_other_bucket();
-            let bucket = self.bucket(last, item);
-            if let Some(free) = self.layers[last][bucket].iter_mut().find(|byte| **byte == EMPTY) {
-                *free = item.byte;
+            let mut bucket = self.bucket(last, item);
+            if let Some(free) = bucket.find(|slot| self.layers[last].get(*slot) == EMPTY) {
+                self.layers[last].write(free, &[item.byte]);
                 return true;
             }
         }
         for slot in moved.into_iter().rev() {
-            std::mem::swap(&mut item.byte, &mut self.layers[last][slot]);
+            item.byte = exchange(&mut self.layers[last], slot, item.byte);
         }
         false
     }
@@ -238,9 +238,16 @@ impl CuckooFilter {
         }
         let bytes = self.shape.layer_bytes(self.layers.len());
         limit.check(bytes.saturating_add(self.content_bytes()))?;
-        self.layers.push(vec![EMPTY; bytes]);
+        self.layers.push(Table::zeroed(bytes));
         Ok(())
     }
+}
+
+/// Stores `byte` in a slot, and returns what was there.
+fn exchange(layer: &mut Table, slot: usize, byte: u8) -> u8 {
+    let old = layer.get(slot);
+    layer.write(slot, &[byte]);
+    old
 }
 
 fn full() -> CmdError {
@@ -312,7 +319,11 @@ impl Sketch for CuckooFilter {
     const EXISTS: &str = "ERR item exists";
 
     fn content_bytes(&self) -> usize {
-        self.layers.iter().map(Vec::len).sum()
+        self.layers.iter().map(Table::size).sum()
+    }
+
+    fn tables(&mut self) -> &mut [Table] {
+        &mut self.layers
     }
 
     fn read(fields: &mut ModuleReader<'_>) -> Result<Option<Self>, RdbError> {
@@ -324,12 +335,11 @@ impl Sketch for CuckooFilter {
             return Ok(None);
         };
         for index in 0..layers {
-            let mut layer = fields.string()?;
+            let layer = fields.string()?;
             if layer.len() != filter.shape.layer_bytes(index) {
                 return Ok(None);
             }
-            layer.shrink_to_fit();
-            filter.layers.push(layer);
+            filter.layers.push(layer.into());
         }
         Ok(Some(filter))
     }
@@ -338,7 +348,7 @@ impl Sketch for CuckooFilter {
         self.header()
             .into_iter()
             .try_for_each(|number| fields.unsigned(number))?;
-        self.layers.iter().try_for_each(|layer| fields.string(layer))
+        self.layers.iter().try_for_each(|layer| layer.save(fields))
     }
 }
 
@@ -382,7 +392,12 @@ mod tests {
             let mut filter = filled(shape.with_capacity(256), 4_000);
             assert!(filter.layers.len() >= 3);
             assert!((0..4_000).all(|n| filter.remove(item(n))));
-            assert!(filter.layers.concat().iter().all(|byte| *byte == EMPTY));
+            assert!(
+                filter
+                    .layers
+                    .iter()
+                    .all(|layer| *layer == Table::zeroed(layer.size()))
+            );
         }
     }
 

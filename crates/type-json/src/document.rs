@@ -3,6 +3,7 @@
 //! Must not know: paths, commands, RDB.
 
 mod change;
+mod undo;
 
 use holdfast_storage::data::ExtensionCollection;
 use holdfast_storage::digest::ValueDigest;
@@ -28,6 +29,8 @@ pub struct JsonDocument {
     root: JsonValue,
     /// Always equal to the root's [`JsonNode::weight`].
     weight: usize,
+    /// Always equal to the root's [`JsonNode::heap_bytes`].
+    bytes: usize,
 }
 
 impl JsonDocument {
@@ -52,6 +55,7 @@ impl JsonDocument {
     pub(crate) fn new(root: JsonValue) -> Self {
         Self {
             weight: root.node().weight(),
+            bytes: root.node().heap_bytes(),
             root,
         }
     }
@@ -88,10 +92,7 @@ impl ExtensionValue for JsonDocument {
     }
 
     fn deep_copy(&self) -> Extension {
-        Extension::new(Self {
-            root: JsonValue::copy_of(self.root()),
-            weight: self.weight,
-        })
+        Extension::new(Self::new(JsonValue::copy_of(self.root())))
     }
 
     fn duplicate(&self) -> Extension {
@@ -104,12 +105,8 @@ impl ExtensionValue for JsonDocument {
         size_of::<Self>() + self.weight.min(MAX_FIRST_WRITE_BYTES)
     }
 
-    /// Any nonzero `samples` is replaced by a large fixed sample size, because a few nodes are not representative of a
-    /// tree. 0 measures the whole document.
-    fn memory_usage(&self, samples: usize) -> usize {
-        const SAMPLED_LEAVES: usize = 4096;
-        let is_sampled = samples > 0 && self.elements() > SAMPLED_LEAVES;
-        size_of::<Self>() + self.root.heap_bytes(is_sampled.then_some(SAMPLED_LEAVES))
+    fn memory_usage(&self) -> usize {
+        size_of::<Self>() + self.bytes
     }
 
     fn free_effort(&self) -> usize {

@@ -106,30 +106,46 @@ impl JsonValue {
         }
     }
 
-    /// Calls `change` on a descendant. `positions` gives the child index to follow at each level.
+    /// Calls `change` on a descendant. `positions` gives the child index to follow at each level. `bytes` is the size of
+    /// the document, which this function updates for the ancestors and `change` for the descendant.
     ///
     /// # Panics
     /// Panics if there is no such descendant.
-    pub(crate) fn update<R>(&mut self, positions: &[u32], change: impl FnOnce(&mut Self) -> R) -> R {
+    pub(crate) fn update<R>(
+        &mut self,
+        positions: &[u32],
+        bytes: &mut usize,
+        change: impl FnOnce(&mut Self, &mut usize) -> R,
+    ) -> R {
         let Some((&first, rest)) = positions.split_first() else {
-            return change(self);
+            return change(self, bytes);
         };
+        self.measured(bytes, |parent, bytes| {
+            parent.update_child(first, |child| child.update(rest, bytes, change))
+        })
+    }
+
+    /// Calls `change` on the child at `position`, which must exist.
+    pub(crate) fn update_child<R>(&mut self, position: u32, change: impl FnOnce(&mut Self) -> R) -> R {
         if let Some(array) = self.array_mut() {
-            return array.update(first as usize, |element| element.update(rest, change));
+            return array.update(position as usize, change);
         }
         let object = self
             .object_mut()
             .expect("a node with children is an array or an object");
-        object.value_mut(first as usize).update(rest, change)
+        change(object.value_mut(position as usize))
     }
 
-    /// Returns the total size of the value's heap allocations, in bytes. See [`JsonNode::heap_bytes`].
-    pub(crate) fn heap_bytes(&self, max_leaves: Option<usize>) -> usize {
-        if let Self::String(text) = self {
-            text.heap_bytes()
-        } else {
-            self.node().heap_bytes(max_leaves)
-        }
+    /// Calls `change`, which must not replace this value, and adds the change of [`JsonNode::own_bytes`] to `bytes`.
+    pub(crate) fn measured<R>(
+        &mut self,
+        bytes: &mut usize,
+        change: impl FnOnce(&mut Self, &mut usize) -> R,
+    ) -> R {
+        *bytes -= self.node().own_bytes();
+        let result = change(self, bytes);
+        *bytes += self.node().own_bytes();
+        result
     }
 }
 
@@ -162,18 +178,4 @@ fn keep_all_except(positions: &[usize]) -> impl FnMut() -> bool {
         position += 1;
         removed.next_if_eq(&&(position - 1)).is_none()
     }
-}
-
-/// Estimates the total size of `len` children by measuring an evenly spaced sample, or all of them if `max_leaves` is
-/// `None`. The budget `max_leaves` is split equally among the sampled children. `child_bytes` receives a child's index
-/// and its share of the budget.
-fn children_bytes(
-    len: usize,
-    max_leaves: Option<usize>,
-    child_bytes: impl Fn(usize, Option<usize>) -> usize,
-) -> usize {
-    let samples = max_leaves.map_or(len, |max| max.min(len));
-    let sizes =
-        (0..samples).map(|sample| child_bytes(sample * len / samples, max_leaves.map(|max| max / samples)));
-    (sizes.sum::<usize>() as u128 * len as u128 / samples.max(1) as u128) as usize
 }

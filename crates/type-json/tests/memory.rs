@@ -53,7 +53,7 @@ fn documents_are_smaller_than_in_serde_json_and_report_their_size() {
     for (name, text, max_percent) in samples {
         let (document, ours, _) = measure(|| JsonDocument::parse(text.as_bytes()).unwrap());
         let (_, theirs, _) = measure(|| serde_json::from_str::<serde_json::Value>(&text).unwrap());
-        let reported = document.memory_usage(0);
+        let reported = document.memory_usage();
         println!(
             "{name}: text {}, Holdfast {ours} (reports {reported}), serde_json {theirs}",
             text.len()

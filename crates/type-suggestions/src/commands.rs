@@ -8,6 +8,7 @@ use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Acl, Arg, CommandGroup, KeySpec, Spec, ValueNeed};
+use holdfast_storage::data::Edit;
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::extension::ExtensionValue;
 use holdfast_storage::value::{ExtensionKind, Kind};
@@ -133,7 +134,7 @@ fn add(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         dictionary.unchanged();
         return Err(invalid_score());
     };
-    dictionary.insert(suggestion);
+    replace(&mut dictionary, text, Some(suggestion));
     let length = dictionary.elements();
     dictionary.finish(ADDED, 1);
     ctx.done_int(length as i64)
@@ -143,12 +144,32 @@ fn delete(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let Some(mut dictionary) = ctx.data.edit::<SuggestionDictionary>(args.get(1))? else {
         return ctx.done_int(0);
     };
-    let was_removed = valid_text(args.get(2)).is_some_and(|text| dictionary.remove(text));
-    match was_removed {
-        true => dictionary.finish(DELETED, 1),
-        false => dictionary.unchanged(),
+    let found = valid_text(args.get(2)).filter(|text| dictionary.get(text).is_some());
+    match found {
+        Some(text) => {
+            replace(&mut dictionary, text, None);
+            dictionary.finish(DELETED, 1);
+        }
+        None => dictionary.unchanged(),
     }
-    ctx.done_int(was_removed.into())
+    ctx.done_int(found.is_some().into())
+}
+
+/// Stores or removes the suggestion with this text.
+fn replace(dictionary: &mut Edit<'_, SuggestionDictionary>, text: &str, new: Option<Suggestion>) {
+    let put = |dictionary: &mut SuggestionDictionary, text: &str, suggestion| match suggestion {
+        Some(suggestion) => dictionary.insert(suggestion),
+        None => dictionary.remove(text),
+    };
+    dictionary.change_with_undo(|dictionary, needs_undo| {
+        let old = needs_undo.then(|| (text.to_owned(), dictionary.get(text).cloned()));
+        put(dictionary, text, new);
+        move |dictionary: &mut SuggestionDictionary| {
+            if let Some((text, old)) = old {
+                put(dictionary, &text, old);
+            }
+        }
+    });
 }
 
 fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_storage::data::ExtensionCollection;
 use holdfast_storage::digest::ValueDigest;
+use holdfast_storage::encoding::size_class::round_up;
 use holdfast_storage::types::extension::{Extension, ExtensionValue};
 use holdfast_storage::value::ExtensionKind;
 use icu_casemap::CaseMapper;
@@ -26,6 +27,8 @@ const MAX_CHUNK_LEN: usize = if cfg!(test) { 4 } else { 128 };
 pub(crate) struct SuggestionDictionary {
     chunks: Vec<Arc<SuggestionChunk>>,
     len: usize,
+    /// The sum of [`Suggestion::memory_usage`].
+    bytes: usize,
 }
 
 /// Consecutive suggestions.
@@ -79,6 +82,7 @@ impl SuggestionDictionary {
 
     /// Adds a suggestion, or replaces the one with the same text. Returns `true` if it is new.
     pub fn insert(&mut self, suggestion: Suggestion) -> bool {
+        self.bytes += suggestion.memory_usage();
         let Some((index, position)) = self.locate(suggestion.sort_key()) else {
             (self.chunks, self.len) = (vec![SuggestionChunk::new(vec![suggestion])], 1);
             return true;
@@ -86,7 +90,9 @@ impl SuggestionDictionary {
         let is_last_chunk = index + 1 == self.chunks.len();
         let chunk = Arc::make_mut(&mut self.chunks[index]);
         match position {
-            Ok(position) => chunk.suggestions[position] = suggestion,
+            Ok(position) => {
+                self.bytes -= std::mem::replace(&mut chunk.suggestions[position], suggestion).memory_usage()
+            }
             Err(position) => chunk.suggestions.insert(position, suggestion),
         }
         // A load adds the suggestions in order, and leaves full chunks behind.
@@ -115,7 +121,7 @@ impl SuggestionDictionary {
             return false;
         };
         let chunk = Arc::make_mut(&mut self.chunks[index]);
-        chunk.suggestions.remove(position);
+        self.bytes -= chunk.suggestions.remove(position).memory_usage();
         chunk.max_score = max_score(&chunk.suggestions);
         if chunk.suggestions.is_empty() {
             self.chunks.remove(index);
@@ -149,21 +155,6 @@ impl SuggestionChunk {
             max_score,
         })
     }
-
-    fn bytes(&self) -> usize {
-        const ARC_BYTES: usize = 2 * size_of::<usize>();
-        let heap_bytes = |suggestion: &Suggestion| {
-            let payload_bytes = suggestion
-                .payload
-                .as_ref()
-                .map_or(0, |payload| ARC_BYTES + payload.len());
-            suggestion.forms.len().next_multiple_of(8) + payload_bytes
-        };
-        ARC_BYTES
-            + size_of::<Self>()
-            + self.suggestions.capacity() * size_of::<Suggestion>()
-            + self.suggestions.iter().map(heap_bytes).sum::<usize>()
-    }
 }
 
 fn max_score(suggestions: &[Suggestion]) -> f32 {
@@ -174,6 +165,12 @@ fn max_score(suggestions: &[Suggestion]) -> f32 {
 }
 
 impl Suggestion {
+    /// Returns the heap usage in bytes. A chunk is assumed to be two thirds full.
+    fn memory_usage(&self) -> usize {
+        let payload = (self.payload.as_ref()).map_or(0, |payload| 2 * size_of::<usize>() + payload.len());
+        size_of::<Self>() * 3 / 2 + round_up(self.forms.len()) + round_up(payload)
+    }
+
     /// Creates a suggestion from a [`valid_text`]. Returns `None` if the score is not finite as an `f32`.
     pub fn new(text: &str, score: f64, payload: Option<Arc<[u8]>>) -> Option<Self> {
         let (folded, score) = (fold(text), score as f32);
@@ -234,11 +231,10 @@ impl ExtensionValue for SuggestionDictionary {
         Extension::new(self.clone())
     }
 
-    fn memory_usage(&self, samples: usize) -> usize {
-        let chunks = self.chunks.len();
-        let samples = if samples == 0 { chunks } else { samples.min(chunks) };
-        let sampled: usize = self.chunks[..samples].iter().map(|chunk| chunk.bytes()).sum();
-        size_of::<Self>() + size_of_val(&*self.chunks) + sampled / samples.max(1) * chunks
+    fn memory_usage(&self) -> usize {
+        /// A chunk's pointer, reference counts and header.
+        const CHUNK_BYTES: usize = 24 + size_of::<SuggestionChunk>();
+        size_of::<Self>() + self.chunks.len() * CHUNK_BYTES + self.bytes
     }
 
     fn free_effort(&self) -> usize {

@@ -17,6 +17,8 @@
 mod bits;
 
 use bits::{BitReader, Bits};
+use holdfast_storage::encoding::measured::Part;
+use holdfast_storage::encoding::size_class::round_up;
 
 /// The highest timestamp. The time after it still fits in an `i64`.
 pub(crate) const MAX_TIMESTAMP: i64 = i64::MAX - 1;
@@ -119,10 +121,6 @@ impl Chunk {
 
     pub(crate) fn encoded_bytes(&self) -> usize {
         self.bits.len().div_ceil(8)
-    }
-
-    pub(crate) fn memory_usage(&self) -> usize {
-        size_of::<Self>() + self.bits.allocated_bytes()
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {
@@ -298,4 +296,13 @@ fn zigzag(number: i64) -> u64 {
 #[inline]
 fn unzigzag(number: u64) -> i64 {
     (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
+}
+
+impl Part for Chunk {
+    #[inline]
+    fn memory_usage(&self) -> usize {
+        /// The reference counts, and the spare capacity of a short chunk.
+        const OVERHEAD_BYTES: usize = 40;
+        OVERHEAD_BYTES + size_of::<Self>() + round_up(self.encoded_bytes())
+    }
 }

@@ -57,10 +57,12 @@ impl Labels {
     }
 
     pub(crate) fn memory_usage(&self) -> usize {
+        /// The entries of one label in the index of tags, and the headers of its strings.
+        const INDEX_BYTES: usize = 192;
         size_of_val(&*self.0)
             + self
                 .iter()
-                .map(|(name, value)| name.len() + value.len())
+                .map(|(name, value)| INDEX_BYTES + name.len() + value.len())
                 .sum::<usize>()
     }
 }

@@ -8,15 +8,16 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::chunk::{Chunk, MAX_CHUNK_SAMPLES, Sample};
+use holdfast_storage::encoding::measured::{Measured, Part};
 
-/// The memory of a chunk's pointer and reference counts.
-const CHUNK_OVERHEAD_BYTES: usize = 24;
+use crate::chunk::{Chunk, MAX_CHUNK_SAMPLES, Sample};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Samples {
     chunks: VecDeque<Arc<Chunk>>,
     len: usize,
+    /// The heap usage of the chunks.
+    bytes: usize,
     /// A chunk is full when it has this many bytes, or [`MAX_CHUNK_SAMPLES`].
     pub chunk_bytes: u32,
     /// Applies to the chunks that are written from now on, so it must be set while there are none.
@@ -28,6 +29,7 @@ impl Default for Samples {
         Self {
             chunks: VecDeque::new(),
             len: 0,
+            bytes: 0,
             chunk_bytes: 4096,
             is_compressed: true,
         }
@@ -73,25 +75,24 @@ impl Samples {
         self.chunks.iter().map(|chunk| &**chunk)
     }
 
-    /// Estimates the allocated bytes from `measured` chunks (0 means all).
-    pub(crate) fn memory_usage(&self, measured: usize) -> usize {
-        let all = self.chunks.len();
-        let measured = if measured == 0 { all } else { measured.min(all) };
-        let bytes: usize = self.chunks().take(measured).map(Chunk::memory_usage).sum();
-        bytes * all / measured.max(1) + all * CHUNK_OVERHEAD_BYTES
+    /// Returns the heap usage in bytes.
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.bytes + self.chunks.capacity() * size_of::<Arc<Chunk>>()
     }
 
     /// Adds a sample, or replaces the one with its timestamp.
     #[inline]
     pub(crate) fn put(&mut self, sample: Sample) {
-        let chunk_bytes = self.chunk_bytes as usize;
+        // The last sample must not push a compressed chunk into the next size class, which is a quarter larger.
+        let chunk_bytes =
+            (self.chunk_bytes - u32::from(self.is_compressed) * (self.chunk_bytes / 128)) as usize;
         let Some(chunk) = self.chunks.back_mut() else {
             return self.push_chunk(Chunk::new(sample, self.is_compressed));
         };
         if sample.timestamp < chunk.last().timestamp {
             return self.put_earlier(sample);
         }
-        let chunk = Arc::make_mut(chunk);
+        let mut chunk = Measured::new(Arc::make_mut(chunk), &mut self.bytes);
         if sample.timestamp == chunk.last().timestamp {
             chunk.replace_last(sample);
         } else if chunk.len() < MAX_CHUNK_SAMPLES && chunk.encoded_bytes() < chunk_bytes {
@@ -99,6 +100,7 @@ impl Samples {
             self.len += 1;
         } else {
             chunk.shrink_to_fit();
+            drop(chunk);
             self.push_chunk(Chunk::new(sample, self.is_compressed));
         }
     }
@@ -106,6 +108,7 @@ impl Samples {
     /// Appends a chunk whose samples are later than all others.
     pub(crate) fn push_chunk(&mut self, chunk: Chunk) {
         self.len += chunk.len();
+        self.bytes += chunk.memory_usage();
         self.chunks.push_back(Arc::new(chunk));
     }
 
@@ -142,6 +145,7 @@ impl Samples {
             .filter(|chunk| chunk.last().timestamp < timestamp)
         {
             self.len -= chunk.len();
+            self.bytes -= chunk.memory_usage();
             end = chunk.last().timestamp + 1;
             self.chunks.pop_front();
         }
@@ -164,7 +168,10 @@ impl Samples {
 
     fn replace(&mut self, chunks: Range<usize>, samples: &[Sample]) {
         let index = chunks.start;
-        self.len -= self.chunks.drain(chunks).map(|chunk| chunk.len()).sum::<usize>();
+        for chunk in self.chunks.drain(chunks) {
+            self.len -= chunk.len();
+            self.bytes -= chunk.memory_usage();
+        }
         self.insert(index, samples);
     }
 
@@ -179,6 +186,7 @@ impl Samples {
             self.insert(index, first);
         } else {
             self.len += chunk.len();
+            self.bytes += chunk.memory_usage();
             self.chunks.insert(index, Arc::new(chunk));
         }
     }

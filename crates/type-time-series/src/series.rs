@@ -269,10 +269,10 @@ impl ExtensionValue for TimeSeries {
         Extension::new(self.clone())
     }
 
-    fn memory_usage(&self, samples: usize) -> usize {
+    fn memory_usage(&self) -> usize {
         let mut link_bytes = size_of_val(&*self.rules);
         self.for_each_link(&mut |key| link_bytes += key.len());
-        size_of::<Self>() + self.samples.memory_usage(samples) + self.labels.memory_usage() + link_bytes
+        size_of::<Self>() + self.samples.memory_usage() + self.labels.memory_usage() + link_bytes
     }
 
     fn free_effort(&self) -> usize {

@@ -97,6 +97,7 @@ fn execute(keyspace: &Keyspace, command: &OwnedFrame, now_ms: Option<i64>) -> (R
             let mut data = Data::new(&mut locked, 0, now_ms.unwrap_or(0), &mut effects, rng);
             data.on_expired = now_ms.map_or(OnExpired::Ignore, |_| OnExpired::Remove);
             let mut ctx = Ctx {
+                port: Default::default(),
                 data,
                 reply: &mut reply,
                 log: &mut log,

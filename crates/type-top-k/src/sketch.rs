@@ -12,7 +12,7 @@ use holdfast_commands::error::CmdError;
 use holdfast_rdb::RdbError;
 use holdfast_rdb::module::{ModuleReader, ModuleWriter};
 use holdfast_sketch_support::hash::{ItemHash, mix};
-use holdfast_sketch_support::{SizeLimit, Sketch};
+use holdfast_sketch_support::{SizeLimit, Sketch, Table};
 use holdfast_storage::value::ExtensionKind;
 
 use crate::heap::{TopHeap, TopItem};
@@ -30,7 +30,7 @@ pub(crate) struct TopK {
     pub(crate) shape: TopKShape,
     pub(crate) heap: TopHeap,
     /// The buckets row by row, each in the form of [`Bucket::to_bytes`].
-    buckets: Vec<[u8; 8]>,
+    buckets: Table,
     /// The number of random numbers drawn. It determines the next one, so a replica draws the same.
     draws: u64,
 }
@@ -56,7 +56,7 @@ impl TopK {
         Ok(Self {
             shape,
             heap: TopHeap::from_slots(vec![None; k]).expect("k is positive"),
-            buckets: vec![[0; 8]; shape.width * shape.depth],
+            buckets: Table::zeroed(shape.bytes()),
             draws: 0,
         })
     }
@@ -66,7 +66,7 @@ impl TopK {
         let (hash, mut estimate) = (ItemHash::of(item), 0);
         let fingerprint = fingerprint(hash);
         for index in hash.cells(self.shape.width, self.shape.depth) {
-            let mut bucket = Bucket::from_bytes(self.buckets[index]);
+            let mut bucket = self.bucket(index);
             if bucket.fingerprint == fingerprint || bucket.count == 0 {
                 bucket = Bucket {
                     fingerprint,
@@ -75,7 +75,8 @@ impl TopK {
             } else {
                 bucket = self.contest(bucket, fingerprint, increment);
             }
-            self.buckets[index] = bucket.to_bytes();
+            self.buckets
+                .write(index * size_of::<Bucket>(), &bucket.to_bytes());
             estimate = estimate.max(bucket.count_of(fingerprint));
         }
         // An item is counted exactly while it is in the list.
@@ -89,13 +90,19 @@ impl TopK {
     /// Returns the estimated count of an item. It is too high only if another item has the same fingerprint.
     pub(crate) fn estimate(&self, item: &[u8]) -> u64 {
         let hash = ItemHash::of(item);
-        let count = |index: usize| Bucket::from_bytes(self.buckets[index]).count_of(fingerprint(hash));
+        let count = |index: usize| self.bucket(index).count_of(fingerprint(hash));
         let in_table = || {
             hash.cells(self.shape.width, self.shape.depth)
                 .map(count)
                 .fold(0, u64::max)
         };
         self.heap.count(hash).unwrap_or_else(in_table)
+    }
+
+    fn bucket(&self, index: usize) -> Bucket {
+        let mut bytes = [0; size_of::<Bucket>()];
+        self.buckets.read(index * size_of::<Bucket>(), &mut bytes);
+        Bucket::from_bytes(bytes)
     }
 
     /// Returns another item's bucket after `attempts` chances to lower its count. The attempts are made in shrinking
@@ -201,6 +208,10 @@ impl Sketch for TopK {
         self.shape.bytes() + self.heap.bytes()
     }
 
+    fn tables(&mut self) -> &mut [Table] {
+        std::slice::from_mut(&mut self.buckets)
+    }
+
     fn read(fields: &mut ModuleReader<'_>) -> Result<Option<Self>, RdbError> {
         let shape = TopKShape {
             width: fields.unsigned()? as usize,
@@ -225,7 +236,7 @@ impl Sketch for TopK {
             });
         }
         slots.shrink_to_fit();
-        let buckets = table.as_chunks().0.to_vec();
+        let buckets = Table::from(table);
         Ok(TopHeap::from_slots(slots).map(|heap| Self {
             shape,
             heap,
@@ -239,7 +250,7 @@ impl Sketch for TopK {
         fields.unsigned(self.shape.depth as u64)?;
         fields.double(self.shape.decay)?;
         fields.unsigned(self.draws)?;
-        fields.string(self.buckets.as_flattened())?;
+        self.buckets.save(fields)?;
         fields.unsigned(self.heap.slots().len() as u64)?;
         for slot in self.heap.slots() {
             fields.unsigned(slot.as_ref().map_or(0, |item| item.count))?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_base_hnsw::SharedRows;
+use holdfast_storage::encoding::size_class::round_up;
 
 const CHUNK_BYTES: usize = 4 << 10;
 
@@ -22,6 +23,8 @@ pub(crate) struct VectorMembers {
     /// The name index: all IDs, sorted by element name and split into non-empty chunks (leaves).
     leaves: Vec<Arc<Vec<u32>>>,
     with_attributes: usize,
+    /// The heap usage of the names and attributes.
+    text_bytes: usize,
 }
 
 impl VectorMembers {
@@ -30,6 +33,7 @@ impl VectorMembers {
             rows: SharedRows::new(1, CHUNK_BYTES),
             leaves: Vec::new(),
             with_attributes: 0,
+            text_bytes: 0,
         }
     }
 
@@ -74,20 +78,18 @@ impl VectorMembers {
             .copied()
     }
 
-    /// Estimates the memory usage of one element in bytes.
-    pub(crate) fn member_bytes(&self, id: u32) -> usize {
-        let allocation = |text: &[u8]| (2 * size_of::<usize>() + text.len()).next_multiple_of(16);
-        size_of::<VectorMember>()
-            + size_of::<u32>()
-            + allocation(self.name(id))
-            + self.attributes(id).map_or(0, allocation)
+    /// Returns the heap usage in bytes.
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.text_bytes + self.len() as usize * (size_of::<VectorMember>() + 2 * size_of::<u32>())
     }
 
     /// Replaces an element's attributes. An empty string removes them.
     pub(crate) fn set_attributes(&mut self, id: u32, attributes: &[u8]) {
         let stored = &mut self.rows[id].attributes;
         self.with_attributes -= usize::from(stored.is_some());
+        self.text_bytes -= stored.as_deref().map_or(0, allocation);
         *stored = (!attributes.is_empty()).then(|| attributes.into());
+        self.text_bytes += stored.as_deref().map_or(0, allocation);
         self.with_attributes += usize::from(stored.is_some());
     }
 
@@ -98,6 +100,7 @@ impl VectorMembers {
             name: name.into(),
             attributes: None,
         }]);
+        self.text_bytes += allocation(name);
         self.set_attributes(id, attributes);
         if self.leaves.is_empty() {
             self.leaves.push(Arc::default());
@@ -123,6 +126,7 @@ impl VectorMembers {
             ids.shrink_to_fit();
         }
         self.set_attributes(id, b"");
+        self.text_bytes -= allocation(self.name(id));
         self.rows.swap_remove(id);
     }
 
@@ -138,6 +142,11 @@ impl VectorMembers {
             .map_or(0, |ids| ids.partition_point(|&id| self.name(id) < name));
         (leaf, offset)
     }
+}
+
+/// Returns the size of an `Arc` with this content, in bytes.
+fn allocation(text: &[u8]) -> usize {
+    round_up(2 * size_of::<usize>() + text.len())
 }
 
 #[cfg(test)]

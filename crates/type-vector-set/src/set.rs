@@ -150,22 +150,16 @@ impl ExtensionValue for VectorSet {
         const FIRST_WRITE_BYTES: usize = 1 << 20;
         // A set shares its chunks with its clone, but each needs its own pointers to them. Add about one byte per
         // element for these pointers.
-        self.memory_usage(1).min(FIRST_WRITE_BYTES + self.elements())
+        self.memory_usage().min(FIRST_WRITE_BYTES + self.elements())
     }
 
-    fn memory_usage(&self, samples: usize) -> usize {
-        let step = self.elements().checked_div(samples).unwrap_or(1).max(1);
-        let ids = (0..self.members.len()).step_by(step);
-        let sampled: usize = ids
-            .clone()
-            .map(|id| self.members.member_bytes(id) + self.graph.node_bytes(id))
-            .sum();
-        let per_element = sampled / ids.len().max(1) + self.vectors.bytes_per_vector();
+    fn memory_usage(&self) -> usize {
+        let vectors = self.elements() * self.vectors.bytes_per_vector();
         let matrix = self
             .projection
             .as_ref()
             .map_or(0, |projection| size_of_val(&*projection.matrix));
-        size_of::<Self>() + matrix + per_element * self.elements()
+        size_of::<Self>() + matrix + vectors + self.members.memory_usage() + self.graph.bytes()
     }
 
     fn free_effort(&self) -> usize {

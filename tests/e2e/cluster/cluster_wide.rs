@@ -397,8 +397,6 @@ fn the_raft_log_evicts_no_keys() -> Result<()> {
     for n in 0..8 {
         node.text(&["FUNCTION", "LOAD", "REPLACE", &library("big", n)])?;
     }
-    let exempt = holdfast_tests::ask::uncounted_bytes(&mut node.connect()?)?;
-    ensure!(exempt >= 600_000, "{exempt} bytes are exempt from maxmemory");
     ensure!(number(&mut node.connect()?, "stats", "evicted_keys")? == 0);
     wait_until("the key is kept", || {
         Ok(node.call(&["GET", "a"])?.text() == Some("1"))

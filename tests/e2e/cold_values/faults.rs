@@ -62,6 +62,13 @@ fn a_lost_value_is_an_error_for_its_readers_and_never_nil() -> Result<()> {
     assert!(client.command("SAVE")?.is_error());
     assert!(server.log().contains("Cannot load the key 'k"));
 
+    fill(client, 3..50, 1)?;
+    let unreadable = client.command("HF.UNREADABLE")?;
+    let key = |row: &&holdfast_tests::reply::Reply| Some(row.elements()?[1].text()?.to_owned());
+    assert_eq!(
+        Vec::from_iter(unreadable.elements().unwrap_or_default().iter().filter_map(key)),
+        ["k0", "k1", "k2"]
+    );
     fill(client, 0..50, 1)?;
     verify(client, 0..50, 1)?;
     client.text(&["SAVE"]).map(drop)

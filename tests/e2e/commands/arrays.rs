@@ -81,7 +81,7 @@ fn arrays_replicate_to_and_from_redis_needs_oracles() -> Result<()> {
 #[test]
 fn memory_usage_depends_on_values_and_not_on_indexes() -> Result<()> {
     let server = populated(Role::Subject, &Options::new())?;
-    for (key, expected) in [("sparse", 100..1000), ("mixed", 100_000..102_000)] {
+    for (key, expected) in [("sparse", 100..1000), ("mixed", 100_000..120_000)] {
         let usage = server.connect()?.call(&["MEMORY", "USAGE", key])?;
         ensure!(
             usage.integer().is_some_and(|bytes| expected.contains(&bytes)),

@@ -624,3 +624,28 @@ fn slow_commands_stay_atomic_during_snapshots_and_writes_to_their_shard() -> Res
     replication::wait_for_sync(&server, &replica)?;
     replication::assert_same(&server, &replica)
 }
+
+#[test]
+fn a_query_of_time_series_sees_all_of_a_write_or_nothing() -> Result<()> {
+    let server = server()?;
+    for key in ["a", "b"] {
+        ask::text(
+            &mut server.connect()?,
+            &format!("TS.ADD {key} 0 0 LABELS pair yes"),
+        )?;
+    }
+    race(&server, 2, |index, client| {
+        for round in 1..1500 {
+            if index == 0 {
+                client.command(&format!("TS.MADD a {round} 1 b {round} 1"))?;
+                continue;
+            }
+            let reply = client.command("TS.MGET FILTER pair=yes")?;
+            let time = |series: &&Reply| series.elements()?[2].elements()?[0].integer();
+            let times = Vec::from_iter(reply.elements().context("an array")?.iter().filter_map(time));
+            assert!(matches!(times[..], [one, other] if one == other), "{reply:?}");
+        }
+        Ok(())
+    })
+    .map(drop)
+}

@@ -48,6 +48,11 @@ fn write(client: &mut Client, tag: &str) -> Result<()> {
 
 /// Returns the digest of all keys, and some expiry times, which the digest lacks.
 fn state(client: &mut Client, tags: &[&str]) -> Result<(String, Vec<String>)> {
+    Ok((digest(client)?, times(client, tags)?))
+}
+
+/// Returns the times of some members.
+fn times(client: &mut Client, tags: &[&str]) -> Result<Vec<String>> {
     let keys = tags
         .iter()
         .flat_map(|tag| ["big", "plain", "small"].map(|name| format!("{tag}{name}")));
@@ -56,7 +61,7 @@ fn state(client: &mut Client, tags: &[&str]) -> Result<(String, Vec<String>)> {
         keys.map(|key| format!("SPEXPIRETIME {key} MEMBERS 6 m0 m1 m2 m3 1 2")),
     )?;
     ensure!(times[0].contains(&(LATER + 1).to_string()), "{times:?}");
-    Ok((digest(client)?, times))
+    Ok(times)
 }
 
 #[test]
@@ -144,7 +149,7 @@ fn a_script_over_shards_changes_the_times_in_large_sets_once() -> Result<()> {
         );
         let reply = client.call(&["EVAL", &script, "0"])?;
         ensure!(!reply.is_error(), "{reply:?}");
-        results.push((format!("{reply:?}"), state(client, &tags)?.1));
+        results.push((format!("{reply:?}"), times(client, &tags)?));
     }
     assert_eq!(results[0], results[1]);
     Ok(())

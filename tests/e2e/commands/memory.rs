@@ -180,14 +180,15 @@ fn a_client_that_stores_nothing_evicts_no_keys() -> Result<()> {
 }
 
 #[test]
-fn a_reply_that_would_exhaust_the_memory_closes_only_its_connection() -> Result<()> {
+fn a_reply_that_would_exhaust_the_memory_becomes_an_error() -> Result<()> {
     let server = start("allkeys-lru")?;
     let (mut reader, mut writer) = connect_to_different_workers(&server)?;
     fill(&mut writer, "k", 10 * MB)?;
     let words: Vec<&str> = std::iter::once("MGET")
         .chain(std::iter::repeat_n("k", 100_000))
         .collect();
-    ensure!(reader.call(&words).is_err());
+    ensure!(format!("{:?}", reader.call(&words)?).contains("beside maxmemory"));
+    assert_eq!(ask::text(&mut reader, "PING")?, "+PONG");
     assert_eq!(writer.call(&words[..4])?.elements().context("values")?.len(), 3);
     assert_eq!(ask::number(&mut writer, "stats", "evicted_keys")?, 0);
     Ok(())

@@ -709,3 +709,20 @@ fn growth_is_measured_from_the_base_after_a_restart() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn replayed_commands_are_not_in_the_statistics() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let options = options(dir.path()).directive("slowlog-log-slower-than", "0");
+    let server = Server::start(Role::Subject, &options)?;
+    text(&mut server.connect()?, "INCR count")?;
+    server.terminate()?;
+    let server = Server::start(Role::Subject, &options)?;
+    let client = &mut server.connect()?;
+    assert_eq!(client.text(&["GET", "count"])?, "1");
+    for line in ["INFO commandstats", "SLOWLOG GET -1"] {
+        let report = format!("{:?}", client.command(line)?).to_lowercase();
+        assert!(!report.contains("incr"), "{report}");
+    }
+    Ok(())
+}

@@ -126,3 +126,17 @@ fn fresh_answers(client: &mut Client) -> Result<Vec<String>> {
     run(client, "FT.DROPINDEX fresh")?;
     Ok(answers)
 }
+
+#[test]
+fn a_number_with_a_period_is_found() -> Result<()> {
+    let (_server, mut client) = start(Options::new())?;
+    run(
+        &mut client,
+        "FT.CREATE idx SCHEMA t TEXT; HSET new t 'python 3.11 is out'; HSET old t 'python 11 not 3'",
+    )?;
+    assert_eq!(
+        ask(&mut client, "FT.SEARCH idx 'python 3.11' NOCONTENT")?,
+        "1 new"
+    );
+    Ok(())
+}

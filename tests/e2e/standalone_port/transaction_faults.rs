@@ -90,6 +90,27 @@ fn a_participant_may_fail_at_every_step() -> Result<()> {
     transfer_once_despite_exits("a", &["read", "log-vote", "vote", "commit", "confirm"])
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_message_survives_the_coordinator() -> Result<()> {
+    let setup = Setup::standalone(3, 1).directive("cluster-transaction-timeout", "60000");
+    let cluster = Cluster::start(setup.directive("cluster-node-timeout", "60000"))?;
+    let entry = owner(&cluster, "b")?;
+    let [client, subscriber] = &mut [
+        cluster.connect_standalone(entry)?,
+        cluster.connect_standalone(entry)?,
+    ];
+    expect(subscriber, &[("SUBSCRIBE news", "*3")])?;
+    let coordinator = &mut own_port(&cluster, owner(&cluster, "c")?)?;
+    expect(coordinator, &[("DEBUG EXIT-BEFORE announce", "+OK")])?;
+    let script =
+        "EVAL redis.call('PUBLISH','news','x')return(redis.call('INCR','c')+redis.call('INCR','a')) 2 c a";
+    expect(client, &[(script, ":2")])?;
+    assert!(coordinator.command("PING").is_err());
+    assert_eq!(super::next(subscriber)?, r#"*3 "message" "news" "x""#);
+    Ok(())
+}
+
 /// Leaves a transfer prepared on the third node, because the first has exited before `step`.
 fn leave_in_doubt(cluster: &mut Cluster, step: &str) -> Result<()> {
     expect(
@@ -212,7 +233,8 @@ fn a_commit_waits_for_a_value_that_cannot_be_read() -> Result<()> {
         &mut own_port(&cluster, 0)?,
         &[("DEBUG EXIT-BEFORE announce", "+OK")],
     )?;
-    let block = ["MULTI", "INCR b", "INCR {a}before", "APPEND a x", "EXEC"].map(|line| (line, ""));
+    // A value that the trial has changed would stay in memory.
+    let block = ["MULTI", "INCR b", "INCR {a}before", "COPY a {a}copy", "EXEC"].map(|line| (line, ""));
     ensure!(expect_pipelined(&mut cluster.connect_standalone(0)?, &block).is_err());
     cluster.kill(0);
     invert_segments()?;
@@ -228,7 +250,7 @@ fn a_commit_waits_for_a_value_that_cannot_be_read() -> Result<()> {
     wait_until_no_transaction_is_open(&cluster)?;
     expect(
         &mut cluster.connect_standalone(1)?,
-        &[("MGET b {a}before", r#"*2 "1" "1""#), ("STRLEN a", ":1001")],
+        &[("MGET b {a}before", r#"*2 "1" "1""#), ("STRLEN {a}copy", ":1000")],
     )
 }
 
@@ -514,4 +536,30 @@ fn a_waiting_participant_does_not_delay_a_shutdown() -> Result<()> {
     let server = cluster.server(2)?;
     server.signal(Signal::SIGTERM)?;
     wait_until("the node exits", || Ok(server.log().contains("ready to exit")))
+}
+
+#[test]
+#[ignore = "slow"]
+fn migrate_waits_for_a_held_key() -> Result<()> {
+    let setup = Setup::standalone(3, 0)
+        .directive("appendonly", "yes")
+        .directive("cluster-require-full-coverage", "no");
+    let mut cluster = Cluster::start(setup.directive("cluster-transaction-timeout", "600000"))?;
+    let (mover, target) = (
+        &mut own_port(&cluster, 2)?,
+        Server::start(Role::Subject, &Options::new())?,
+    );
+    leave_in_doubt(&mut cluster, "announce")?;
+    mover.send(&[
+        "MIGRATE",
+        "127.0.0.1",
+        &target.address().port().to_string(),
+        "a",
+        "0",
+        "60000",
+    ])?;
+    assert!(mover.receive_within(Duration::from_millis(200))?.is_none());
+    cluster.restart_node(0)?;
+    assert_eq!(mover.receive()?, Reply::ok());
+    expect(&mut target.connect()?, &[("GET a", "\"-1\"")])
 }

@@ -94,19 +94,11 @@ pub(super) fn start(role: Role) -> Result<Server> {
 /// Loads the test data into a server and measures one command. If the command times out, replaces the server with a
 /// fresh one.
 pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Result<Cost> {
-    let command = expand(line, plan.repetitions)?;
     let mut client = server.connect()?;
-    client.command("FLUSHALL")?;
-    fill(&mut client, line, plan.value_bytes)?;
-    fill_per_repetition(&mut client, line, plan.repetitions)?;
-    products::fill(&mut client, line, plan)?;
+    let (bytes, watched) = prepare(&mut client, line, plan)?;
+    let watched = &watched[..];
     client.command("CONFIG RESETSTAT")?;
-    let watched = command.iter().find(|word| word.starts_with(b"key:"));
-    let watched = watched.map_or(&b"key:none"[..], |key| key);
     let before = reset_peak(server.pid())?;
-    let mut bytes = Vec::new();
-    encode_command(&command, &mut bytes);
-    encode_command(&["PING", END_MARK], &mut bytes);
     let mut stream = TcpStream::connect(server.address())?;
     let (done, cpu_before) = (AtomicBool::new(false), cpu_ns(server.pid())?);
     let (reply, took, held) = std::thread::scope(|scope| -> Result<_> {
@@ -141,9 +133,23 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     })
 }
 
+/// Replaces the data with that of a template. Returns the request for [`exchange`], and one of its keys.
+pub(super) fn prepare(client: &mut Client, line: &str, plan: Plan) -> Result<(Vec<u8>, Vec<u8>)> {
+    let command = expand(line, plan.repetitions)?;
+    client.command("FLUSHALL")?;
+    fill(client, line, plan.value_bytes)?;
+    fill_per_repetition(client, line, plan.repetitions)?;
+    products::fill(client, line, plan)?;
+    let mut bytes = Vec::new();
+    encode_command(&command, &mut bytes);
+    encode_command(&["PING", END_MARK], &mut bytes);
+    let key = command.into_iter().find(|word| word.starts_with(b"key:"));
+    Ok((bytes, key.unwrap_or_else(|| b"key:none".into())))
+}
+
 /// Sends the request and discards the replies up to [`END_MARK`]. Returns the first byte received. The replies are not
 /// parsed, because parsing would take far longer than the server takes to produce them.
-fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<u8> {
+pub(super) fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<u8> {
     stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
     stream.write_all(request)?;
     let mut first = [0];

@@ -16,7 +16,6 @@ use super::findings::Cause::*;
 use super::findings::{Cause, Check, TOTAL_LOSS};
 use super::loss::Ending;
 use super::run::Run;
-use super::scenario::Features;
 use super::session::{Shared, command, lock};
 use super::workloads::{CopyKind, Workload};
 use crate::bench::cpu::cpu_ns;
@@ -39,19 +38,9 @@ pub(super) struct SeenCounters {
     epoch: Option<u64>,
 }
 
-/// Returns the memory that the docs tell an operator to give a process, in bytes: `docs/operations/checklist.md` says
-/// that `maxmemory` is 60 % of it, and `docs/guide/cold-values.md` asks for 1.5 times `maxmemory` plus 100 MB.
-/// `docs/operations/undo.md` adds `backup-log-buffer-limit` for the log archive.
-pub(super) fn stated_memory(maxmemory: u64, features: &Features) -> u64 {
-    let log_buffer = match (
-        features.satisfy("backup-log-interval"),
-        features.satisfy("backup-log-buffer-limit=16mb"),
-    ) {
-        (false, _) => 0,
-        (true, true) => 16 << 20,
-        (true, false) => 128 << 20,
-    };
-    (maxmemory * 10 / 6).max(maxmemory * 3 / 2 + (100 << 20)) + log_buffer
+/// Returns the memory that `docs/guide/memory.md` tells an operator to give a process, in bytes.
+pub(super) fn stated_memory(maxmemory: u64) -> u64 {
+    maxmemory * 3 / 2 + (100 << 20)
 }
 
 /// Returns the status code of a page on an admin port.

@@ -180,8 +180,7 @@ impl<'r> Run<'r> {
             .unwrap_or_default();
         for cgroup in &cgroups {
             // A replica needs room for the data of its primary, whatever its own `maxmemory` is.
-            let stated =
-                maxmemory(scenario, 0).map(|bytes| super::checks::stated_memory(bytes, &shared.features));
+            let stated = maxmemory(scenario, 0).map(super::checks::stated_memory);
             cgroup.limit_memory(stated.unwrap_or(MEMORY_WITHOUT_MAXMEMORY))?;
         }
         setup.wrappers = cgroups.iter().map(Cgroup::wrapper).collect();

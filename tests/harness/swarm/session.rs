@@ -134,6 +134,8 @@ pub(super) struct Connection<'s> {
     pub node: usize,
     client: Client,
     is_impatient: bool,
+    /// Number of push messages that have arrived among replies.
+    pub skipped_pushes: usize,
 }
 
 impl Shared {
@@ -244,6 +246,7 @@ impl Shared {
             node,
             client,
             is_impatient: false,
+            skipped_pushes: 0,
         })
     }
 }
@@ -492,7 +495,10 @@ impl Connection<'_> {
     pub fn receive_reply(&mut self, words: &Words) -> Option<Reply> {
         loop {
             match self.receive_unchecked(|_| false) {
-                Ok(Some(Reply::Push(_))) => continue,
+                Ok(Some(Reply::Push(_))) => {
+                    self.skipped_pushes += 1;
+                    continue;
+                }
                 Ok(Some(reply)) => return Some(reply),
                 Ok(None) if self.shared.has_fault.load(Relaxed) => {}
                 Ok(None) => self.shared.suspect(

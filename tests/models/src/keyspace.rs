@@ -1,7 +1,7 @@
 //! A keyspace whose values are counters. It has the fields and methods that the real shard locks use.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use super::locks::Remainder;
 use crate::stand_ins::contention::ParkedThreads;
@@ -15,9 +15,6 @@ pub struct Keyspace {
     pub(super) parked: [ParkedThreads; 2],
     pub(super) contended: (AtomicU64,),
     pub(super) stalled_threads: AtomicU64,
-    pub(super) extender: (Mutex<()>,),
-    pub(super) extending: AtomicBool,
-    pub(super) extension: Mutex<()>,
     /// Notified when a narrowed lock ends.
     pub slow_commands: Notifier,
 }

@@ -9,6 +9,7 @@
 #![cfg(not(test))]
 #![allow(dead_code, reason = "the models use only a part of each included file")]
 
+extern crate self as holdfast_base_memory;
 extern crate self as holdfast_base_notify;
 extern crate self as parking_lot;
 extern crate self as std;

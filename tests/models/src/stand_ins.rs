@@ -92,7 +92,7 @@ pub mod control {
 }
 
 /// The models do not count memory.
-pub mod memory {
+pub mod allocated {
     /// Does nothing.
     pub fn publish() {}
 }

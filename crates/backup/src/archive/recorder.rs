@@ -12,6 +12,7 @@ use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::View;
 use holdfast_config::Config;
 use holdfast_engine::Engine;
+use holdfast_engine::memory::Share;
 use holdfast_replication::Replication;
 use holdfast_replication_log::LogReader;
 use holdfast_storage::keyspace::ShardSet;
@@ -88,7 +89,14 @@ impl Recorder {
             }
         }
         let is_full = |(segment, since_ms): &(Segment, i64)| {
-            size(segment) >= SEGMENT_BYTES.min(engine.config.backup_log_buffer_limit() / 4)
+            size(segment)
+                >= SEGMENT_BYTES.min(
+                    engine
+                        .config
+                        .backup_log_buffer_limit()
+                        .min(engine.share(Share::Log))
+                        / 4,
+                )
                 || engine.steady_ms() - since_ms >= engine.config.backup_log_interval_s() * 1000
         };
         if is_last || self.open.as_ref().is_some_and(is_full) {
@@ -97,8 +105,8 @@ impl Recorder {
     }
 
     /// Drops the segments that exceed the limits. Returns the first one that should have been uploaded.
-    pub fn trim(&mut self, config: &Config) -> Option<SegmentName> {
-        let limit = config.backup_log_buffer_limit();
+    pub fn trim(&mut self, config: &Config, share_bytes: u64) -> Option<SegmentName> {
+        let limit = config.backup_log_buffer_limit().min(share_bytes);
         let newest_ms = self.copies.back().map_or(0, |copy| copy.header.name.start_ms);
         let min_copies =
             SPARE_COPIES + (COPY_RETENTION_MS / 1000 / config.backup_log_interval_s().max(1)) as usize;
@@ -390,7 +398,7 @@ mod tests {
                 0,
             ));
             recorder.close();
-            recorder.trim(&Config::default());
+            recorder.trim(&Config::default(), u64::MAX);
         }
         assert!((60..70).contains(&recorder.copies.len()));
     }

@@ -15,7 +15,6 @@ use holdfast_persistence_files::encryption::{AllowedEnd, DecryptReader, EncryptW
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NOT_ENCRYPTED, Result, failed};
-use crate::in_flight;
 use crate::store::BackupStore;
 
 /// Segments are listed and kept this much longer than needed, because the clocks of the nodes differ.
@@ -147,7 +146,7 @@ impl Segment {
                 out.end()?;
             }
         }
-        let (name, content) = (&self.header.name, in_flight::hold(content));
+        let (name, content) = (&self.header.name, bytes::Bytes::from(content));
         store.write(&folder(name.end_ms), &name.file(), &mut &content[..])
     }
 

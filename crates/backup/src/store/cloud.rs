@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use holdfast_base_threads::budget::MemoryCharge;
+
 use holdfast_base_threads::control::block_on;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
@@ -23,7 +23,7 @@ use object_store::{
 
 use super::{BackupStore, StoreOptions};
 use crate::error::{BackupError, Result, failed};
-use crate::{in_flight, trust};
+use crate::trust;
 
 /// Number of bytes requested per download request. It is also the initial part size of a multipart upload.
 const PART_BYTES: u64 = 8 << 20;
@@ -136,7 +136,6 @@ impl BackupStore for CloudStore {
             path: self.path(folder, file),
             left: 0..bytes,
             part: Cursor::default(),
-            charge: MemoryCharge::default(),
         }))
     }
 
@@ -263,7 +262,7 @@ fn read_part(content: &mut dyn Read, bytes: u64) -> io::Result<PutPayload> {
         if (&mut content).take(PIECE_BYTES).read_to_end(&mut piece)? == 0 {
             return Ok(pieces.into_iter().collect());
         }
-        pieces.push(in_flight::hold(piece));
+        pieces.push(Bytes::from(piece));
     }
 }
 
@@ -274,7 +273,6 @@ struct Download<'a> {
     /// The offsets that have not been requested yet.
     left: Range<u64>,
     part: Cursor<Bytes>,
-    charge: MemoryCharge,
 }
 
 impl Read for Download<'_> {
@@ -282,11 +280,9 @@ impl Read for Download<'_> {
         if self.part.position() == self.part.get_ref().len() as u64 && !self.left.is_empty() {
             self.part = Cursor::default();
             let end = self.left.end.min(self.left.start + PART_BYTES);
-            // The client may hold a range twice: as it has arrived, and in one piece.
-            self.charge.set(2 * (end - self.left.start));
             let part = block_on(self.store.objects.get_range(&self.path, self.left.start..end));
             self.part = Cursor::new(part.map_err(|error| io::Error::other(BackupError::from(error)))?);
-            self.charge.set(end - self.left.start);
+
             self.left.start = end;
         }
         self.part.read(buffer)

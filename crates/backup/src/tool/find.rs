@@ -5,8 +5,7 @@ use std::ffi::OsString;
 use std::fmt::Write;
 
 use holdfast_cluster_transactions::Record;
-use holdfast_commands::key_positions::{KeyRefs, find_keys};
-use holdfast_commands::spec::KeyFlags;
+use holdfast_commands::split::{UsedKey, used_keys};
 use holdfast_engine::registry::CommandEntry;
 use holdfast_resp::{Frame, parse_i64};
 use holdfast_storage::slot::key_slot;
@@ -157,11 +156,10 @@ impl FindOptions {
             ("swapdb", _) => frame.iter().filter_map(parse_i64).any(is_searched),
             (_, None) => false,
             (_, Some(wanted)) => {
-                let mut keys = KeyRefs::new();
-                let _has_run_before = find_keys(entry.spec, frame, &mut keys);
-                let mut written = keys.iter().filter(|key| !key.flags.has(KeyFlags::RO));
-                is_searched(db.into())
-                    && written.any(|key| frame.arg(key.index as usize) == wanted.as_encoded_bytes())
+                let is_changed = |key: &UsedKey<'_>| {
+                    key.may_change && key.name == wanted.as_encoded_bytes() && is_searched(key.db.into())
+                };
+                used_keys(entry.spec, frame, db, u32::MAX).iter().any(is_changed)
             }
         }
     }

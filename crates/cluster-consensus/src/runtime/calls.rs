@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_base_threads::budget::{MemoryBudget, ShareExceeded};
+use holdfast_base_memory::budget::{MemoryBudget, ShareExceeded};
 use holdfast_base_threads::control;
 use holdfast_cluster_state::{BusAddress, NodeId};
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_base_notify::Notifier;
-use holdfast_base_threads::budget::MemoryCharge;
+
 use holdfast_cluster_state::election::Verdict;
 use holdfast_cluster_state::state::{Applied, ClusterChange, ClusterEntry, Endpoint, FailoverKind, View};
 use holdfast_cluster_state::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
@@ -57,8 +57,6 @@ pub(super) struct Driver {
     pub meetings: Vec<PendingMeet>,
     /// Each pending CLUSTER RESET, with the number of the write that makes it durable.
     pub resets: Vec<(u64, oneshot::Sender<()>)>,
-    /// Keeps the log and the state from counting toward `maxmemory`.
-    pub charge: MemoryCharge,
 }
 
 /// Maximum number of pending meet requests.
@@ -208,9 +206,6 @@ impl Driver {
     }
 
     fn perform(&mut self, bus: &mut bus::BusSender, output: ConsensusOutput) {
-        if !output.persist.is_empty() || output.view.is_some() {
-            self.charge.set(self.engine.memory_bytes() as u64);
-        }
         for persist in output.persist {
             // Ignore the error. Sending fails only if the log thread has exited, and in that case the driver stops too.
             let _ = self.writer.send(persist);

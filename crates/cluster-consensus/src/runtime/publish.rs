@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_base_notify::Notifier;
-use holdfast_base_threads::{control, memory};
+use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{Node, View};
 use holdfast_cluster_state::{BusAddress, NodeId};
 use tokio::sync::mpsc;
@@ -136,7 +136,6 @@ pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publ
         while let Some(message) = arrived.blocking_recv() {
             published(&message.channel, &message.message, message.sharded);
             drop(message);
-            memory::publish();
         }
     })?;
     Ok(queue)

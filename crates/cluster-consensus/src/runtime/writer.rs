@@ -8,7 +8,6 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use holdfast_base_threads::memory;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::handle::DriverShared;
@@ -89,6 +88,5 @@ fn run(
             return;
         }
         drop(batch);
-        memory::publish();
     }
 }

@@ -5,6 +5,8 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 /// Publishers are throttled once the queued messages total this many bytes.
 const THROTTLE_BYTES: usize = 1 << 20;
 /// New messages are dropped once the queued messages total this many bytes. This limit is needed because scripts cannot
@@ -12,7 +14,7 @@ const THROTTLE_BYTES: usize = 1 << 20;
 const MAX_BYTES: usize = 256 << 20;
 
 /// A message for the subscribers on other nodes.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OutgoingMessage {
     /// The name of the channel.
     pub channel: Vec<u8>,
@@ -23,8 +25,17 @@ pub struct OutgoingMessage {
 }
 
 impl OutgoingMessage {
+    /// Copies a message.
+    pub fn new(channel: &[u8], payload: &[u8], is_sharded: bool) -> Self {
+        Self {
+            channel: channel.to_vec(),
+            payload: payload.to_vec(),
+            is_sharded,
+        }
+    }
+
     /// Returns the memory that the message uses, in bytes.
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.channel.len() + self.payload.len()
     }
 }

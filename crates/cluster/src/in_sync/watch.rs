@@ -182,13 +182,15 @@ pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {
         // Disconnect each client that has messages or replies in its mailbox. Delivering them could reveal writes that
-        // were never replicated.
+        // were never replicated. After a planned failover, there are no such writes.
+        let (gate, log) = (&cluster.engine.gate, &cluster.engine.log);
+        let log_end = gate.depends_on(log.last_change_offset());
         for client in cluster
             .engine
             .clients
             .all()
             .iter()
-            .filter(|client| client.has_mail())
+            .filter(|client| client.has_mail() && gate.open_for(client, gate.era()).wrote < log_end)
         {
             client.set_flag(flag::MAILBOX_INVALID, true);
             client.kill();
@@ -265,7 +267,10 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     inner.disconnect_waiting(cluster);
     // Propose no changes during shutdown. The replicas disconnect then, but they must stay in the in-sync set so that
     // one of them can take over. A manual failover adds its replica, which must not be removed again.
-    if inner.is_proposing || cluster.engine.shutdown.is_cancelled() || cluster.routing.is_sealed() {
+    if inner.is_proposing
+        || cluster.engine.shutdown.is_cancelled()
+        || cluster.engine.write_stops.is_log_closed()
+    {
         return;
     }
     let (entry, removed) = match history::unrecorded(cluster, node_group) {

@@ -22,9 +22,9 @@ use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
 use holdfast_cluster_state::MigrationId;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
+use holdfast_engine::crash;
 use holdfast_engine::routing::endpoint;
-use holdfast_engine::transactions::protocol::Drain;
-use holdfast_engine::{crash, memory};
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_persistence::snapshots::{self, Claim, Purpose, QueuePosition, SnapshotInProgress};
 use holdfast_replication::primary::cron;
 use holdfast_replication_log::LogReader;
@@ -154,7 +154,6 @@ fn run(cluster: &Arc<Cluster>) {
                     });
             }
         }
-        memory::publish();
     }
 }
 
@@ -303,7 +302,6 @@ impl<'a> ExportAttempt<'a> {
                 let bytes = sink.commands.take();
                 sender.send(&bytes, sink.commands.is_whole())?;
                 self.limit_rate(sender.sent, || cluster.persistence.snapshots.is_cancelled())?;
-                memory::publish();
             }
             self.check()?;
             if cluster.persistence.snapshots.is_cancelled() {
@@ -444,22 +442,22 @@ impl<'a> ExportAttempt<'a> {
             .engine
             .config
             .cluster_slot_migration_write_pause_timeout();
-        let Some(_drain) = Drain::blocking(&self.cluster.engine, &self.migration.slots, timeout) else {
+        let mut stop = WriteStop::new(
+            &self.cluster.engine,
+            StopCause::Handoff(self.migration.slots.clone()),
+        );
+        if !control::block_on(stop.drain(timeout)) || !stop.refuses_transactions() {
             let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
             let error = "a transaction over several shards holds keys of the slots".to_owned();
             self.migrations()
                 .table
                 .note(id, now_ms, |status| status.last_error = error);
             self.stage(MigrationStage::Changes);
+            drop(stop);
             std::thread::sleep(INITIAL_RETRY_DELAY);
             return Ok(false);
-        };
-        let pause = Pause::begin(
-            &self.cluster.engine,
-            &self.cluster.routing.slot_pause,
-            self.migrations(),
-            self.migration,
-        );
+        }
+        let pause = Pause::begin(&self.cluster.engine, stop, self.migrations(), self.migration);
         let left = || timeout.saturating_sub(pause.pause_duration());
         let end = self.cluster.engine.log.end_offset();
         while rest.read_to < end {

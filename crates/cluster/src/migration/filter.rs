@@ -5,8 +5,8 @@
 //! Must not know: where the log comes from, where the output goes.
 
 use holdfast_cluster_state::SlotSet;
-use holdfast_commands::key_positions::{KeyRefs, find_keys};
-use holdfast_commands::spec::{Flags, KeyFlags, LogRole};
+use holdfast_commands::spec::{Flags, LogRole};
+use holdfast_commands::split::key_names;
 use holdfast_engine::registry::{KeyPlan, Registry, Run};
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command, parse_i64};
 use holdfast_storage::slot::key_slot;
@@ -139,13 +139,8 @@ impl SlotFilter {
             }
             LogRole::Ordinary | LogRole::Link => {}
         }
-        let mut keys = KeyRefs::new();
-        // Logged commands have already run, so their arguments are valid.
-        let _fits = find_keys(entry.spec, frame, &mut keys);
-        let keys = keys.iter().filter(|key| !key.flags.has(KeyFlags::NOT_KEY));
         let (mut inside, mut outside) = (Vec::new(), false);
-        for key in keys {
-            let key = frame.arg(key.index as usize);
+        for key in key_names(entry.spec, frame) {
             if self.slots.contains(key_slot(key)) {
                 inside.push(key);
             } else {

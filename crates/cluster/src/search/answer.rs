@@ -2,7 +2,7 @@
 //!
 //! Must not know: the other answers.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -14,24 +14,11 @@ use holdfast_search::{ExcludedSlots, NodeRefusal, NodeScope};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::messages::{self, NodeRequest, NodeResponse};
+use super::messages::{NodeRequest, NodeResponse};
 use super::{SearchNode, coverage};
 
 /// A response header and its body.
 pub(super) type NodeAnswer = (NodeResponse, Bytes);
-
-/// Decodes a request from the bus, and returns the encoded response.
-pub(crate) async fn respond(node: Weak<SearchNode>, request: Vec<u8>, deadline: Instant) -> Vec<Bytes> {
-    let (header, body) = match (node.upgrade(), messages::decode(request.into())) {
-        (Some(node), Some((request, body))) => node.answer(request, body, deadline).await,
-        (None, _) => (NodeResponse::Retry("is shutting down".to_owned()), Bytes::new()),
-        (_, None) => (
-            NodeResponse::Retry("runs another version of Holdfast".to_owned()),
-            Bytes::new(),
-        ),
-    };
-    vec![messages::encode(&header, &[]).into(), body]
-}
 
 impl SearchNode {
     /// Carries out a request. The caller must drop the future at `deadline`. Dropping it stops the query.

@@ -3,11 +3,9 @@
 //!
 //! Must not know: how a node computes its answer.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use holdfast_base_threads::control;
 use holdfast_cluster_consensus::runtime::BusCallError;
 use holdfast_cluster_state::NodeId;
@@ -19,7 +17,8 @@ use holdfast_search::{AskTerms, NodeResults, QueryError};
 use super::SearchNode;
 use super::answer::NodeAnswer;
 use super::coverage::{self, CoverageError, KeyHolders};
-use super::messages::{self, NodeRequest, NodeResponse, SlotCoverage};
+use super::messages::{NodeRequest, NodeResponse, SlotCoverage};
+use crate::calls::CallError;
 
 /// The pause before the first retry. It doubles with each further retry.
 const MIN_RETRY_PAUSE: Duration = Duration::from_millis(1);
@@ -188,25 +187,16 @@ impl SearchNode {
         body: &[u8],
         deadline: Instant,
     ) -> impl Future<Output = Result<NodeAnswer, AttemptError>> + use<> {
-        let response: Pin<Box<dyn Future<Output = _> + Send>> = if node == self.routing.view().me {
-            let answer = Arc::clone(self).answer(request, Bytes::copy_from_slice(body), deadline);
-            Box::pin(async move {
-                let timed = tokio::time::timeout_at(deadline.into(), answer).await;
-                timed.map(Some).map_err(|_| BusCallError::TimedOut)
-            })
-        } else {
-            let message = messages::encode(&request, body).into();
-            let call = self
-                .calls
-                .call(node, message, deadline, self.search.query_budget());
-            Box::pin(async move { call.await.map(messages::decode) })
-        };
-        let task = control::spawn_owned(response);
+        let call = self
+            .calls
+            .call_with_body(node, &request, body, deadline, self.search.query_budget());
         async move {
             let refused = |reason: &str| AttemptError::Refused(node, reason.to_owned());
-            let called = task.await.map_err(|_| refused("failed to answer"))?;
-            let response = called.map_err(|error| AttemptError::Call(node, error))?;
-            match response.ok_or_else(|| refused("runs another version of Holdfast"))? {
+            let response = call.await.map_err(|error| match error {
+                CallError::Bus(error) => AttemptError::Call(node, error),
+                CallError::NotAnswered => refused(&error.to_string()),
+            });
+            match response? {
                 (NodeResponse::Retry(reason), _) => Err(refused(&reason)),
                 (NodeResponse::Failed(error), _) => Err(AttemptError::Failed(error)),
                 answer @ (NodeResponse::Done | NodeResponse::Answered(_), _) => Ok(answer),

@@ -1,20 +1,13 @@
-//! The requests and responses that nodes exchange for search.
-//!
-//! ```text
-//! | FORMAT | header, encoded with postcard | body: a query or its result, which `holdfast_search` encodes |
-//! ```
+//! The requests and responses that nodes exchange for search. Their bodies are queries and results, which `holdfast_search`
+//! encodes.
 //!
 //! Must not know: the content of a body.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The format version, sent as the first byte of each message. Increase it whenever the encoding of a header or a body
-/// changes.
-const FORMAT: u8 = 1;
+use crate::calls::{CallService, Request};
 
 /// The header of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,31 +53,7 @@ pub(super) struct SlotCoverage {
     pub since_last_move: Option<Duration>,
 }
 
-pub(super) fn encode(header: &impl Serialize, body: &[u8]) -> Vec<u8> {
-    let mut message = postcard::to_extend(header, vec![FORMAT]).expect("a header has only plain fields");
-    message.extend_from_slice(body);
-    message
-}
-
-/// Returns the header and the body, or `None` if the message is malformed or has a different format version.
-pub(super) fn decode<H: DeserializeOwned>(message: Bytes) -> Option<(H, Bytes)> {
-    let (header, body) = postcard::take_from_bytes(message.strip_prefix(&[FORMAT])?).ok()?;
-    Some((header, message.slice(message.len() - body.len()..)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_of_another_format_is_refused() {
-        let mut message = encode(&NodeRequest::HoldMoves(7), b"body");
-        assert_eq!(
-            decode(message.clone().into()),
-            Some((NodeRequest::HoldMoves(7), Bytes::from_static(b"body")))
-        );
-        message[0] += 1;
-        assert_eq!(decode::<NodeRequest>(message.into()), None);
-        assert_eq!(decode::<NodeRequest>(Bytes::new()), None);
-    }
+impl Request for NodeRequest {
+    const SERVICE: CallService = CallService::Search;
+    type Response = NodeResponse;
 }

@@ -21,8 +21,6 @@ const KEY_CHANGE_DIVISOR: u64 = 20;
 const SCAN_WAIT: Duration = Duration::from_millis(500);
 /// Number of buckets that are scanned under one lock.
 const BUCKETS_PER_STEP: usize = 128;
-/// Number of elements from which the size of a collection is estimated.
-const SAMPLES: usize = 16;
 
 /// The latest measurement.
 #[derive(Debug, Default)]
@@ -96,7 +94,7 @@ fn measure(keyspace: &Keyspace) -> Vec<u64> {
                 cursor = data.table.scan(cursor, |entry| {
                     let size = match entry.cold() {
                         Some(cold) => entry.key().len() + cold.loaded_size(),
-                        None => entry.allocation_size() + entry.value().memory_usage(SAMPLES),
+                        None => entry.memory_usage(),
                     };
                     bytes[usize::from(key_slot(entry.key()))] += size as u64;
                 });

@@ -1,42 +1,48 @@
-//! Gathers the facts about all nodes over the bus, and answers such calls. A message is [`CALL_PREFIX`] and a value that
-//! is encoded with postcard.
+//! Gathers the facts about all nodes over the bus, and answers such calls.
 //!
 //! Must not know: what is decided from the facts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
-use holdfast_base_threads::budget::{MemoryBudget, MemoryPool};
-use holdfast_base_threads::{blocking, control};
+use holdfast_base_threads::blocking;
 use holdfast_cluster_shape::{Facts, Health, NodeFacts, address};
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::View;
 use holdfast_replication::replica::LinkState;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::sizes;
+use crate::calls::{CallService, Request};
 use crate::migration::table::MigrationStage;
 use crate::{Cluster, failover, in_sync, slots};
 
-/// The first byte of a request. It tells these calls from those of search, and changes with their encoding.
-pub(crate) const CALL_PREFIX: u8 = 0x80;
 /// A node that does not report within this time counts as down.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of failed connections to the primary after which a replica reports trouble. They take some seconds.
 const LASTING_SYNC_FAILURES: u32 = 10;
-/// Memory budget of one response.
-const RESPONSE_BUDGET_BYTES: u64 = 4 << 20;
+/// Asks a node for its report, once the state with this revision is in effect.
+#[derive(Debug, Serialize, Deserialize)]
+struct ReportRequest {
+    revision: u64,
+}
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum ShapeCall {
-    /// Asks for an `Option<NodeReport>`, once the state with this revision is in effect.
-    Report { revision: u64 },
-    /// Asks a replica for a manual failover in this epoch. The response is a `Result<(), String>`.
-    TakeOver { epoch: u64 },
+/// Asks a replica for a manual failover in this epoch.
+#[derive(Debug, Serialize, Deserialize)]
+struct TakeOverRequest {
+    epoch: u64,
+}
+
+impl Request for ReportRequest {
+    const SERVICE: CallService = CallService::Report;
+    type Response = Option<NodeReport>;
+}
+
+impl Request for TakeOverRequest {
+    const SERVICE: CallService = CallService::TakeOver;
+    type Response = Result<(), String>;
 }
 
 /// What a node says about itself. See [`NodeFacts`].
@@ -73,15 +79,14 @@ impl Survey {
     /// Asks all live nodes at once.
     pub(super) async fn take(cluster: &Arc<Cluster>) -> Self {
         let view = cluster.view();
-        let request = ShapeCall::Report {
+        let request = ReportRequest {
             revision: view.state.revision,
         };
         let ask = |(id, health)| {
-            let report = call::<Option<NodeReport>>(Arc::clone(cluster), id, request, REPORT_TIMEOUT);
             (
                 id,
                 health,
-                (health > Health::Down).then(|| control::spawn_owned(report)),
+                (health > Health::Down).then(|| cluster.calls.call(id, &request, REPORT_TIMEOUT)),
             )
         };
         let calls: Vec<_> = super::observe(cluster, &view).into_iter().map(ask).collect();
@@ -92,7 +97,7 @@ impl Survey {
                 ..NodeFacts::default()
             };
             if let Some(call) = call
-                && let Ok(Ok(Some(report))) = call.await
+                && let Ok(Some(report)) = call.await
             {
                 if !report.is_unavailable {
                     node = report.facts(health);
@@ -127,52 +132,25 @@ impl NodeReport {
 /// Makes a replica the primary of its node group, which must still be in `epoch`.
 pub(super) async fn fail_over(cluster: &Arc<Cluster>, to: NodeId, epoch: u64) -> Result<(), String> {
     let timeout = cluster.engine.config.cluster_manual_failover_timeout() + REPORT_TIMEOUT;
-    call(Arc::clone(cluster), to, ShapeCall::TakeOver { epoch }, timeout).await?
+    let call = cluster.calls.call(to, &TakeOverRequest { epoch }, timeout);
+    call.await.map_err(|error| format!("the node {error}"))?
 }
 
-async fn call<T: DeserializeOwned>(
-    cluster: Arc<Cluster>,
-    node: NodeId,
-    request: ShapeCall,
-    timeout: Duration,
-) -> Result<T, String> {
-    let response = if node == cluster.view().me {
-        tokio::time::timeout(timeout, answer(&cluster, request))
-            .await
-            .map_err(|_| "the node did not answer in time")?
-    } else {
-        let budget = MemoryBudget {
-            pool: MemoryPool::default(),
-            limit_bytes: RESPONSE_BUDGET_BYTES,
-        };
-        let calls = cluster.shape.calls.get().ok_or("there is no bus")?;
-        let response = calls.call(node, encode(&request), Instant::now() + timeout, budget);
-        response.await.map_err(|error| format!("the node {error}"))?
-    };
-    Ok(decode(&response).ok_or("the node runs another version of Holdfast")?)
-}
-
-/// Answers a request from the bus.
-pub(crate) async fn respond(cluster: Weak<Cluster>, request: Vec<u8>) -> Vec<Bytes> {
-    match cluster.upgrade().zip(decode(&request)) {
-        Some((cluster, request)) => vec![answer(&cluster, request).await],
-        None => Vec::new(),
-    }
-}
-
-async fn answer(cluster: &Arc<Cluster>, request: ShapeCall) -> Bytes {
-    match request {
-        ShapeCall::Report { revision } => encode(&report(cluster, revision).await),
-        ShapeCall::TakeOver { epoch } => {
-            let fence = cluster.view().my_node_group().map(|group| group.fence());
-            encode(&match fence.filter(|fence| fence.epoch == epoch) {
-                Some(fence) => failover::take_over(cluster, fence)
-                    .await
-                    .map_err(|error| error.to_string()),
-                None => Err("the shard has another primary now".to_owned()),
-            })
+/// Starts to answer the requests of this module.
+pub(crate) fn serve(cluster: &Arc<Cluster>) {
+    let calls = &cluster.calls;
+    calls.serve(cluster, |cluster, ReportRequest { revision }| async move {
+        report(&cluster, revision).await
+    });
+    calls.serve(cluster, |cluster, TakeOverRequest { epoch }| async move {
+        let fence = cluster.view().my_node_group().map(|group| group.fence());
+        match fence.filter(|fence| fence.epoch == epoch) {
+            Some(fence) => failover::take_over(&cluster, fence)
+                .await
+                .map_err(|error| error.to_string()),
+            None => Err("the shard has another primary now".to_owned()),
         }
-    }
+    });
 }
 
 async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
@@ -250,14 +228,4 @@ fn failing_sync(cluster: &Cluster, view: &View) -> Option<String> {
         name(&view.me)?,
         name(&primary)?
     ))
-}
-
-fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_extend(message, vec![CALL_PREFIX])
-        .expect("a message has only plain fields")
-        .into()
-}
-
-fn decode<T: DeserializeOwned>(message: &[u8]) -> Option<T> {
-    postcard::from_bytes(message.strip_prefix(&[CALL_PREFIX])?).ok()
 }

@@ -8,6 +8,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
+use crate::spec::Scope;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
 const NO_EVICT: &str = "NO-EVICT";
@@ -83,6 +84,7 @@ pub(super) const SCAN: Command = Command {
     spec: &Spec {
         name: "bless|scan",
         arity: -4,
+        scope: Scope::Cursor,
         flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE),
         complexity: super::scan::SCAN.spec.complexity,

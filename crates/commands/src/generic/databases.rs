@@ -58,7 +58,7 @@ pub(crate) const COPY: Command = Command {
 };
 
 fn move_key(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    if ctx.limits.cluster && ctx.data.keyspace().databases() == 1 {
+    if ctx.has_cluster_rules() && ctx.data.keyspace().databases() == 1 {
         return Err(CmdError::msg("ERR MOVE is not allowed in cluster mode"));
     }
     let key = args.get(1);

@@ -6,7 +6,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, DatabaseArgs, Spec};
+use crate::spec::{Arg, CommandGroup, DatabaseArgs, Scope, Spec};
 
 /// The optional ASYNC or SYNC argument. See [`check_mode`].
 const MODE: &[Arg] = &[Arg::one_of(
@@ -23,6 +23,7 @@ pub(crate) const FLUSHDB: Command = Command {
     spec: &Spec {
         name: "flushdb",
         arity: -1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: WRITE, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Server,
@@ -42,6 +43,7 @@ pub(crate) const FLUSHALL: Command = Command {
     spec: &Spec {
         name: "flushall",
         arity: -1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: WRITE, ALL_SHARDS, ALLOW_RESTORING),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         databases: DatabaseArgs::All,
@@ -62,6 +64,7 @@ pub(crate) const SWAPDB: Command = Command {
     spec: &Spec {
         name: "swapdb",
         arity: 3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: WRITE, FAST, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         databases: DatabaseArgs::Named,
@@ -96,7 +99,7 @@ fn check_mode(args: Args<'_>) -> Result<(), CmdError> {
 }
 
 fn swapdb(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    if ctx.limits.cluster {
+    if ctx.has_cluster_rules() {
         return Err(CmdError::msg("ERR SWAPDB is not allowed in cluster mode"));
     }
     let number = |i, text| match args.int(i).map(i32::try_from) {

@@ -11,13 +11,14 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Spec};
+use crate::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 
 /// `KEYS pattern`
 pub(crate) const KEYS: Command = Command {
     spec: &Spec {
         name: "keys",
         arity: 2,
+        scope: Scope::Primaries(Merge::Concatenate),
         flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Generic,
@@ -37,6 +38,7 @@ pub(crate) const RANDOMKEY: Command = Command {
     spec: &Spec {
         name: "randomkey",
         arity: 1,
+        scope: Scope::Primaries(Merge::Random),
         flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
@@ -59,6 +61,7 @@ pub(crate) const DBSIZE: Command = Command {
     spec: &Spec {
         name: "dbsize",
         arity: 1,
+        scope: Scope::Primaries(Merge::Sum),
         flags: flags!(Flags: READONLY, FAST, SHARD_BY_SHARD, ALLOW_RESTORING),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Server,

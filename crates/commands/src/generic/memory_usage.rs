@@ -7,9 +7,6 @@ use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
 
-/// Default number of collection elements that are sampled.
-const SAMPLES: usize = 5;
-
 /// `MEMORY USAGE key [SAMPLES count]`
 pub(crate) const MEMORY_USAGE: Command = Command {
     spec: &Spec {
@@ -21,7 +18,7 @@ pub(crate) const MEMORY_USAGE: Command = Command {
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Estimates the memory used by a key.",
-        complexity: "O(N), N: elements sampled",
+        complexity: "O(1)",
         args: &[Arg::key("key", 0), Arg::integer("count").token("SAMPLES").opt()],
         ..Spec::DEFAULT
     },
@@ -30,16 +27,16 @@ pub(crate) const MEMORY_USAGE: Command = Command {
 };
 
 fn usage(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let mut samples = SAMPLES;
+    // Values know their size, so the number of samples is only checked.
     let mut words = args.cursor(3);
     while words.left() > 0 {
         if !words.accept("SAMPLES") {
             return Err(CmdError::Syntax);
         }
-        samples = usize::try_from(words.int()?).map_err(|_| CmdError::Syntax)?;
+        usize::try_from(words.int()?).map_err(|_| CmdError::Syntax)?;
     }
     let entry = ctx.data.peek_entry(args.get(2));
-    match entry.map(|entry| entry.allocation_size() + entry.value().memory_usage(samples)) {
+    match entry.map(|entry| entry.memory_usage()) {
         None => ctx.done_null(),
         Some(bytes) => ctx.done_int(bytes as i64),
     }

@@ -15,17 +15,19 @@ use holdfast_storage::{glob, numeric};
 
 use crate::args::{ArgCursor, Args};
 use crate::cost::Cost;
+use crate::ctx::Port;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::generic::keys::live_at;
-use crate::spec::{Arg, CommandGroup, Spec};
+use crate::spec::{Arg, CommandGroup, Scope, Spec};
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 pub(crate) const SCAN: Command = Command {
     spec: &Spec {
         name: "scan",
         arity: -2,
+        scope: Scope::Cursor,
         flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
@@ -181,9 +183,11 @@ pub(super) fn scan_protected(ctx: &mut Ctx<'_, '_>, cursor: u64, count: usize) -
 
 fn scan_keys(ctx: &mut Ctx<'_, '_>, cursor: u64, options: ScanOptions<'_>) -> CmdResult {
     let mut keys = Reply::new(Vec::new(), ctx.reply.proto());
-    let (cursor, found) = match ctx.limits.scan_last_slot {
-        Some(last) => walk_slots(ctx, SlotCursor::unpack(cursor), last, &options, &mut keys),
-        None => walk(ctx, cursor, 0..=SLOTS - 1, u64::MAX, &options, &mut keys),
+    let (cursor, found) = match ctx.port {
+        Port::Standalone {
+            last_scanned_slot: last,
+        } => walk_slots(ctx, SlotCursor::unpack(cursor), last, &options, &mut keys),
+        Port::Own => walk(ctx, cursor, 0..=SLOTS - 1, u64::MAX, &options, &mut keys),
     };
     ctx.reply.array(2);
     ctx.reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());

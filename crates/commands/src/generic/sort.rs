@@ -135,7 +135,7 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         SortOptions::parse(
             args.cursor(2),
             true,
-            ctx.limits.cluster.then(|| key_slot(args.get(1))),
+            ctx.has_cluster_rules().then(|| key_slot(args.get(1))),
         )?,
     )
 }
@@ -147,7 +147,7 @@ fn sort_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         SortOptions::parse(
             args.cursor(2),
             false,
-            ctx.limits.cluster.then(|| key_slot(args.get(1))),
+            ctx.has_cluster_rules().then(|| key_slot(args.get(1))),
         )?,
     )
 }

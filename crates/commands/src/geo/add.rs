@@ -7,7 +7,7 @@ use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
 use crate::sorted_set::add::{self, Pairs, ZaddOptions};
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `GEOADD key [NX|XX] [CH] longitude latitude member [...]`
 pub(crate) const GEOADD: Command = Command {
@@ -17,7 +17,6 @@ pub(crate) const GEOADD: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Adds members with their positions, or moves them.",

@@ -7,12 +7,13 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec};
 
 /// `HGET key field`
 pub(crate) const HGET: Command = Command {
     spec: &Spec {
         name: "hget",
+        reach: Reach::Elements(1),
         arity: 3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
@@ -33,6 +34,7 @@ pub(crate) const HGET: Command = Command {
 pub(crate) const HMGET: Command = Command {
     spec: &Spec {
         name: "hmget",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),

@@ -12,18 +12,18 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec};
 
 /// `HINCRBY key field increment`
 pub(crate) const HINCRBY: Command = Command {
     spec: &Spec {
         name: "hincrby",
+        reach: Reach::Elements(2),
         arity: 4,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Adds an integer to the value of a field.",
@@ -48,7 +48,6 @@ pub(crate) const HINCRBYFLOAT: Command = Command {
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "2.6.0",
         summary: "Adds a floating-point number to the value of a field.",

@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec, ValueNeed};
 
 /// `HLEN key`
 pub(crate) const HLEN: Command = Command {
@@ -33,6 +33,7 @@ pub(crate) const HLEN: Command = Command {
 pub(crate) const HEXISTS: Command = Command {
     spec: &Spec {
         name: "hexists",
+        reach: Reach::Elements(1),
         arity: 3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
@@ -53,6 +54,7 @@ pub(crate) const HEXISTS: Command = Command {
 pub(crate) const HSTRLEN: Command = Command {
     spec: &Spec {
         name: "hstrlen",
+        reach: Reach::Elements(1),
         arity: 3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),

@@ -8,18 +8,18 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Deprecated, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Reach, Spec};
 
 /// `HSET key field value [field value ...]`
 pub(crate) const HSET: Command = Command {
     spec: &Spec {
         name: "hset",
+        reach: Reach::Elements(2),
         arity: -4,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Sets fields of a hash and counts the new ones.",
@@ -38,12 +38,12 @@ pub(crate) const HSET: Command = Command {
 pub(crate) const HMSET: Command = Command {
     spec: &Spec {
         name: "hmset",
+        reach: Reach::Elements(2),
         arity: -4,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Sets several fields of a hash.",
@@ -66,12 +66,12 @@ pub(crate) const HMSET: Command = Command {
 pub(crate) const HSETNX: Command = Command {
     spec: &Spec {
         name: "hsetnx",
+        reach: Reach::Elements(2),
         arity: 4,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Sets a field if the hash does not have it.",
@@ -87,12 +87,12 @@ pub(crate) const HSETNX: Command = Command {
 pub(crate) const HDEL: Command = Command {
     spec: &Spec {
         name: "hdel",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Removes fields from a hash.",

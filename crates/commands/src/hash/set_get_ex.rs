@@ -12,7 +12,7 @@ use crate::element_expiry::{
 };
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HSETEX key [NX|XX] [FNX|FXX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL] FIELDS numfields field value [field value ...]`
 pub(crate) const HSETEX: Command = Command {
@@ -100,7 +100,6 @@ pub(crate) const HGETDEL: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Hash,
         since: "8.0.0",
         summary: "Removes fields from a hash and returns their values.",

@@ -8,6 +8,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::hll::counting::check;
+use crate::spec::Scope;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::raw;
 
@@ -35,6 +36,7 @@ pub(crate) const PFSELFTEST: Command = Command {
     spec: &Spec {
         name: "pfselftest",
         arity: 1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: ADMIN, SYSCMD),
         acl: flags!(Acl: HYPERLOGLOG),
         group: CommandGroup::Hyperloglog,

@@ -86,6 +86,9 @@ impl<'a> Catalogue<'a> {
         }
         reply.array(argv.argc() - 2);
         for i in 2..argv.argc() {
+            if reply.is_truncated() {
+                return;
+            }
             match self.find(argv.arg(i)) {
                 Some(listed) => write_info(reply, listed.spec, &listed.subcommands),
                 None => reply.null(),
@@ -106,6 +109,9 @@ impl<'a> Catalogue<'a> {
         let map = reply.defer();
         let mut pairs = 0;
         for listed in (2..argv.argc()).filter_map(|i| self.find(argv.arg(i))) {
+            if reply.is_truncated() {
+                break;
+            }
             write_docs(reply, listed.spec, &listed.subcommands);
             pairs += 1;
         }

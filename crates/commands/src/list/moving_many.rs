@@ -1,5 +1,6 @@
 //! LMOVEM and BLMOVEM: <https://redis.io/commands/lmovem>. Added in Redis 8.10.
 
+use holdfast_storage::data::Edit;
 use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{popped, pushed, take_end, warm_end};
@@ -257,7 +258,7 @@ fn log_pop(log: &mut Propagation, key: &[u8], end: ListEnd, count: usize) {
 
 /// Pushes `elements` to `end` so that they appear in the given order.
 fn put(
-    list: &mut List,
+    list: &mut Edit<'_, List>,
     end: ListEnd,
     elements: &[Vec<u8>],
     limits: &holdfast_storage::types::list::ListLimits,

@@ -7,12 +7,13 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec};
 
 /// `LPUSH key element [element ...]`
 pub(crate) const LPUSH: Command = Command {
     spec: &Spec {
         name: "lpush",
+        reach: Reach::Length,
         arity: -3,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: LIST),
@@ -32,6 +33,7 @@ pub(crate) const LPUSH: Command = Command {
 pub(crate) const RPUSH: Command = Command {
     spec: &Spec {
         name: "rpush",
+        reach: Reach::Length,
         arity: -3,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: LIST),

@@ -7,18 +7,18 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec};
 
 /// `SADD key member [member ...]`
 pub(crate) const SADD: Command = Command {
     spec: &Spec {
         name: "sadd",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Adds members to a set.",
@@ -34,12 +34,12 @@ pub(crate) const SADD: Command = Command {
 pub(crate) const SREM: Command = Command {
     spec: &Spec {
         name: "srem",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Removes members from a set.",

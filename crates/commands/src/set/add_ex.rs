@@ -9,7 +9,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::element_expiry::{ExpiryOptions, Family, Syntax, Times, log_counted, log_removed};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SADDEX key [MNX|MXX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL] MEMBERS nummembers member [member ...]`
 pub(crate) const SADDEX: Command = Command {
@@ -19,7 +19,6 @@ pub(crate) const SADDEX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST, EXPIRES_MEMBERS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "8.12.0",
         summary: "Adds members to a set and sets the time at which they expire, with an optional condition.",

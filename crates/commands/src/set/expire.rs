@@ -7,7 +7,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::element_expiry::{CONDITION, set_expiry};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SEXPIRE key seconds [NX|XX|GT|LT] MEMBERS nummembers member [member ...]`
 pub(crate) const SEXPIRE: Command = Command {
@@ -17,7 +17,6 @@ pub(crate) const SEXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "8.12.0",
         summary: "Makes members of a set expire after a number of seconds.",
@@ -37,7 +36,6 @@ pub(crate) const SPEXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "8.12.0",
         summary: "Makes members of a set expire after a number of milliseconds.",
@@ -62,7 +60,6 @@ pub(crate) const SEXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "8.12.0",
         summary: "Makes members of a set expire at a Unix time in seconds.",
@@ -87,7 +84,6 @@ pub(crate) const SPEXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "8.12.0",
         summary: "Makes members of a set expire at a Unix time in milliseconds.",

@@ -154,7 +154,8 @@ impl<'a> Removed<'a> {
         items::bulk(reply, member);
         member.write_to(&mut self.bytes);
         self.ends.push(self.bytes.len());
-        if self.ends.len() == MAX_MEMBERS_PER_SREM {
+        // Each batch repeats the key.
+        if self.ends.len() >= MAX_MEMBERS_PER_SREM && self.bytes.len() >= self.key.len() {
             self.end();
         }
     }

@@ -8,7 +8,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec, ValueNeed};
 
 /// `SCARD key`
 pub(crate) const SCARD: Command = Command {
@@ -34,6 +34,7 @@ pub(crate) const SCARD: Command = Command {
 pub(crate) const SISMEMBER: Command = Command {
     spec: &Spec {
         name: "sismember",
+        reach: Reach::Elements(1),
         arity: 3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SET),
@@ -54,6 +55,7 @@ pub(crate) const SISMEMBER: Command = Command {
 pub(crate) const SMISMEMBER: Command = Command {
     spec: &Spec {
         name: "smismember",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SET),

@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec, Split};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, Split};
 
 /// `SMOVE source destination member`
 pub(crate) const SMOVE: Command = Command {
@@ -20,7 +20,6 @@ pub(crate) const SMOVE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        footprint: Footprint::Arguments,
         split: Split::MoveMember,
         group: CommandGroup::Set,
         since: "1.0.0",

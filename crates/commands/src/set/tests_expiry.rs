@@ -144,9 +144,8 @@ fn members_keep_their_times_through_other_commands() {
 #[test]
 fn a_set_without_times_has_no_overhead() {
     let mut f = Fixture::new();
-    let size = |f: &mut Fixture| {
-        f.with_data(|data| data.peek(b"s").map(|set| (set.memory_usage(0), set.encoding())))
-    };
+    let size =
+        |f: &mut Fixture| f.with_data(|data| data.peek(b"s").map(|set| (set.memory_usage(), set.encoding())));
     f.run("SADD s a b");
     let before = size(&mut f);
     f.run("SEXPIRE s 5 MEMBERS 1 a");

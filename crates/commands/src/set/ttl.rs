@@ -8,7 +8,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::element_expiry::{persist, seconds, tell};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `STTL key MEMBERS nummembers member [member ...]`
 pub(crate) const STTL: Command = Command {
@@ -96,7 +96,6 @@ pub(crate) const SPERSIST: Command = Command {
         flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::Set,
         since: "8.12.0",
         summary: "Removes the expiry of set members.",

@@ -11,18 +11,18 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec};
 
 /// `ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]`
 pub(crate) const ZADD: Command = Command {
     spec: &Spec {
         name: "zadd",
+        reach: Reach::ScoredMembers,
         arity: -4,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         element: Some(3),
-        footprint: Footprint::Arguments,
         group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Adds members with scores, or changes their scores.",
@@ -49,11 +49,11 @@ pub(crate) const ZADD: Command = Command {
 pub(crate) const ZINCRBY: Command = Command {
     spec: &Spec {
         name: "zincrby",
+        reach: Reach::ScoredMembers,
         arity: 4,
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        footprint: Footprint::Arguments,
         group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Adds to the score of a member.",

@@ -19,7 +19,7 @@ use crate::element_expiry::names;
 use crate::error::CmdError;
 use crate::flags;
 use crate::set::expire::MEMBERS;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::timeout;
 
 /// `ZMOVE source destination <MIN|MAX|BYSCORE min max> [COUNT count]`
@@ -89,7 +89,6 @@ pub(crate) const ZMOVEMEMBER: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: SORTEDSET),
         keys: KEYS,
-        footprint: Footprint::Arguments,
         group: CommandGroup::SortedSet,
         since: "8.12.0",
         summary: "Moves the given members to another sorted set.",

@@ -12,7 +12,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec, Split};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec, Split};
 use crate::timeout;
 
 /// `ZPOPMIN key [count]`
@@ -23,7 +23,6 @@ pub(crate) const ZPOPMIN: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Pops,
         group: CommandGroup::SortedSet,
         since: "5.0.0",
         summary: "Pops the members with the lowest scores.",
@@ -43,7 +42,6 @@ pub(crate) const ZPOPMAX: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Pops,
         group: CommandGroup::SortedSet,
         since: "5.0.0",
         summary: "Pops the members with the highest scores.",
@@ -63,7 +61,6 @@ pub(crate) const BZPOPMIN: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Pops,
         split: Split::FirstReady,
         group: CommandGroup::SortedSet,
         since: "5.0.0",
@@ -84,7 +81,6 @@ pub(crate) const BZPOPMAX: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Pops,
         split: Split::FirstReady,
         group: CommandGroup::SortedSet,
         since: "5.0.0",
@@ -105,7 +101,6 @@ pub(crate) const ZMPOP: Command = Command {
         flags: flags!(Flags: WRITE, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Pops,
         split: Split::FirstReady,
         group: CommandGroup::SortedSet,
         since: "7.0.0",
@@ -131,7 +126,6 @@ pub(crate) const BZMPOP: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        footprint: Footprint::Pops,
         split: Split::FirstReady,
         group: CommandGroup::SortedSet,
         since: "7.0.0",

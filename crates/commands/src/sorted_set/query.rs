@@ -9,7 +9,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec, ValueNeed};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec, ValueNeed};
 
 /// `ZCARD key`
 pub(crate) const ZCARD: Command = Command {
@@ -35,6 +35,7 @@ pub(crate) const ZCARD: Command = Command {
 pub(crate) const ZSCORE: Command = Command {
     spec: &Spec {
         name: "zscore",
+        reach: Reach::Elements(1),
         arity: 3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
@@ -55,6 +56,7 @@ pub(crate) const ZSCORE: Command = Command {
 pub(crate) const ZMSCORE: Command = Command {
     spec: &Spec {
         name: "zmscore",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),

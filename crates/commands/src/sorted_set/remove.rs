@@ -10,18 +10,18 @@ use crate::args::Args;
 use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Footprint, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Reach, Spec};
 
 /// `ZREM key member [member ...]`
 pub(crate) const ZREM: Command = Command {
     spec: &Spec {
         name: "zrem",
+        reach: Reach::Elements(1),
         arity: -3,
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
         element: Some(2),
-        footprint: Footprint::Arguments,
         group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Removes members from a sorted set.",

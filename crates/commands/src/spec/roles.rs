@@ -52,15 +52,53 @@ pub enum ValueNeed {
     IfIndexed,
 }
 
-/// What a write may change in a hash, set or sorted set. A transaction over nodes saves that much, to undo it (ADR 0076).
+/// What a command without keys concerns. That decides where the standalone port runs it (ADR 0069).
+///
+/// Some flags imply a scope: `SETS_CONNECTION`, `NOT_FORWARDED` and `PREFIX` mean the connection, and `CLUSTER_WIDE` means
+/// [`Self::AnyPrimary`]. So do the groups of search and time series, whose handlers ask the other nodes, and HELP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Footprint {
-    /// Anything, including the key's existence and expiry.
-    Whole,
-    /// Only the fields or members that are among its arguments. It gives no hash field an expiry.
-    Arguments,
-    /// It pops from an end: one member, or as many as its last argument says.
-    Pops,
+pub enum Scope {
+    /// The command has keys, or its scope is implied.
+    Implied,
+    /// One primary can answer or act for the whole cluster.
+    AnyPrimary,
+    /// It runs on all primaries.
+    Primaries(Merge),
+    /// It runs on all primaries, and on the other nodes that are reachable.
+    Nodes,
+    /// It runs on the owner of the slot in its cursor.
+    Cursor,
+    /// It concerns one node, and cannot be combined. It fails if there are several primaries.
+    OneNode,
+    /// If argument 1 is one of these words, argument 2 is a key. Otherwise it runs on all primaries, with [`Merge::Same`].
+    KeyAfter(&'static [&'static str]),
+}
+
+/// How the replies of several nodes become one. Except for `OneSucceeded`, the first error is the result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Merge {
+    /// The first reply.
+    AllSucceeded,
+    /// The first reply that is no error, or else the error that says the most.
+    OneSucceeded,
+    /// The reply that all have given, or else an error.
+    Same,
+    /// The sum of integers.
+    Sum,
+    /// The lowest integer, or the lowest at each position of an array.
+    Min,
+    /// Like `Min`, with the highest.
+    Max,
+    /// One array with the elements of all.
+    Concatenate,
+    /// A random one of the replies that are not null.
+    Random,
+    /// The newest entries of a log, whose second field is a time. Argument 2 says how many, or else this number.
+    Newest(usize),
+    /// The text of INFO for the whole data set. Nodes that cannot be reached are left out.
+    Info,
+    /// The clients of the first reply, each with its most active line. Nodes that cannot be reached are left out.
+    Clients,
 }
 
 /// How a command runs if its keys are on several nodes (ADR 0076).
@@ -82,6 +120,20 @@ pub enum Split {
     MoveElements,
     /// It moves the member in argument 3 from the first set to the second.
     MoveMember,
+}
+
+/// The part of its only key's value on which a command's reply and change depend. A script over several nodes replays only
+/// its earlier changes to that part (ADR 0076).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Any part. This is correct for every command.
+    Whole,
+    /// The fields or members that the arguments after the key name: the first, and then each that is this many further on.
+    Elements(u8),
+    /// The members that every second argument names, counted from the last.
+    ScoredMembers,
+    /// Only the length. It adds the arguments after the key to a list, and replies with the new length.
+    Length,
 }
 
 /// Whether a command uses keys that it does not name, because the values of its keys link to them (ADR 0078). The engine

@@ -112,7 +112,7 @@ fn xack(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let ids = del::ids(args.from(3))?;
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    let acknowledged = stream.group_mut(args.get(2)).map_or(0, |group| {
+    let acknowledged = stream.group_mut(args.get(2)).map_or(0, |mut group| {
         ids.into_iter().filter(|&id| group.acknowledge(id)).count()
     });
     if acknowledged > 0 {
@@ -137,7 +137,10 @@ fn xackdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut removals = Removals::default();
     ctx.reply.array(ids.len());
     for id in ids {
-        let became = if stream.group_mut(name).is_some_and(|group| group.acknowledge(id)) {
+        let became = if stream
+            .group_mut(name)
+            .is_some_and(|mut group| group.acknowledge(id))
+        {
             removals.acknowledge(name, id);
             match stream.remove_with(id, references, |group| removals.acknowledge(group, id)) {
                 Deleted::Gone => {

@@ -112,7 +112,7 @@ struct EntryClaim<'a> {
 impl<'a> EntryClaim<'a> {
     /// Finds or creates the consumer.
     fn begin(stream: &mut Stream, place: StreamGroupName<'a>, name: &'a [u8], now_ms: i64) -> Option<Self> {
-        let group = stream.group_mut(place.group)?;
+        let mut group = stream.group_mut(place.group)?;
         let found = group.find_consumer(name);
         let consumer = found.or_else(|| group.create_consumer(name, now_ms))?;
         group.consumer_mut(consumer).seen_ms = now_ms;
@@ -149,7 +149,7 @@ impl<'a> EntryClaim<'a> {
             None if self.just_id => previous_deliveries,
             None => previous_deliveries.saturating_add(1),
         };
-        let Some(group) = stream.group_mut(self.place.group) else {
+        let Some(mut group) = stream.group_mut(self.place.group) else {
             return;
         };
         group.assign(id, self.consumer, self.delivered_ms, deliveries);
@@ -177,7 +177,7 @@ impl<'a> EntryClaim<'a> {
         id: StreamId,
         pending: PendingEntry,
     ) {
-        let Some(group) = stream.group_mut(self.place.group) else {
+        let Some(mut group) = stream.group_mut(self.place.group) else {
             return;
         };
         let owner = pending.owner.map(|owner| group.consumer(owner).name());
@@ -289,6 +289,9 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         .collect();
     let now_ms = ctx.data.now_ms;
     let options = XclaimOptions::parse(args.cursor(5 + ids.len()), now_ms)?;
+    if ids.len() > place.max_deliveries(ctx, name) {
+        return Err(CmdError::MemoryLimit);
+    }
     let is_replaying = ctx.is_replaying();
     ctx.data.warm_nodes::<Stream>(place.key, |stream, needed| {
         ids.iter().for_each(|id| _ = stream.need_entry(*id, needed))
@@ -297,7 +300,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(events::no_key_or_group(place.key, place.group));
     };
     let mut moved = false;
-    if let Some(group) = stream.group_mut(place.group)
+    if let Some(mut group) = stream.group_mut(place.group)
         && let Some(last_id) = options.last_id.filter(|last_id| *last_id > group.last_id)
     {
         group.last_id = last_id;
@@ -362,6 +365,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     }
     found?;
+    let count = count.min(place.max_deliveries(ctx, name).try_into().unwrap_or(MAX_COUNT));
     let now_ms = ctx.data.now_ms;
     ctx.data.warm_nodes::<Stream>(place.key, |stream, needed| {
         let pending = stream

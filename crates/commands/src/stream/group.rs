@@ -312,7 +312,7 @@ fn set_id(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     };
     let entries_read = options.entries_read(&stream);
-    if let Some(group) = stream.group_mut(args.get(3)) {
+    if let Some(mut group) = stream.group_mut(args.get(3)) {
         group.last_id = at;
         group.entries_read = entries_read;
     }
@@ -340,7 +340,7 @@ fn create_consumer(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut stream = stream_of(ctx, args, true)?;
     let created = stream
         .group_mut(args.get(3))
-        .and_then(|group| group.create_consumer(args.get(4), now_ms));
+        .and_then(|mut group| group.create_consumer(args.get(4), now_ms));
     if created.is_none() {
         stream.unchanged();
         return ctx.done_int(0);
@@ -354,7 +354,7 @@ fn delete_consumer(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut stream = stream_of(ctx, args, true)?;
     let pending = stream
         .group_mut(args.get(3))
-        .and_then(|group| group.remove_consumer(args.get(4)));
+        .and_then(|mut group| group.remove_consumer(args.get(4)));
     let Some(pending) = pending else {
         stream.unchanged();
         return ctx.done_int(0);

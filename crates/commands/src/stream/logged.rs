@@ -9,6 +9,7 @@ use holdfast_storage::types::stream::{MAX_DELIVERIES, StreamId};
 
 use super::del::Ids;
 use super::id;
+use crate::ctx::Ctx;
 use crate::ctx::Propagation;
 
 /// A stream's key and a group's name.
@@ -82,6 +83,17 @@ fn log_ids(log: &mut Propagation, words: &[&[u8]], ids: &[StreamId]) {
 }
 
 impl StreamGroupName<'_> {
+    /// Returns how many deliveries one command may log. Each repeats the names, which may be long.
+    pub(super) fn max_deliveries(self, ctx: &Ctx<'_, '_>, consumer: &[u8]) -> usize {
+        /// The size of a logged delivery without the names.
+        const FIXED_BYTES: usize = 200;
+        match ctx.log.is_enabled() {
+            true => (ctx.memory_limit() / (FIXED_BYTES + self.key.len() + self.group.len() + consumer.len()))
+                .max(1),
+            false => usize::MAX,
+        }
+    }
+
     /// Logs the delivery of an entry as an XCLAIM. When replayed, the XCLAIM adds the entry to the consumer's pending
     /// list. If the entry has been deleted from the stream, the XCLAIM removes it from the pending list.
     pub(super) fn log_delivery(self, log: &mut Propagation, delivery: LoggedDelivery<'_>) {

@@ -121,11 +121,22 @@ fn is_claimable(pending: &PendingEntry, claim_ms: i64, now_ms: i64) -> bool {
 }
 
 fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let parsed = ReadArgs::parse(args, Which::ReadGroup, ctx.data.now_ms)?;
+    let mut parsed = ReadArgs::parse(args, Which::ReadGroup, ctx.data.now_ms)?;
     let Some((group, consumer)) = parsed.group else {
         return Err(CmdError::Syntax);
     };
     let places = places(ctx, args, &parsed, group)?;
+    // The entries that are left are delivered by the next call.
+    if places.iter().any(|from| matches!(from, GroupReadStart::New)) {
+        let most = |key| {
+            StreamGroupName {
+                key: args.get(key),
+                group,
+            }
+            .max_deliveries(ctx, consumer)
+        };
+        parsed.max_count = parsed.keys.clone().map(most).chain(parsed.max_count).min();
+    }
     // If a key is given twice, the second read starts where the first has ended.
     let repeats = std::cell::LazyCell::new(|| {
         let distinct: std::collections::HashSet<_> = parsed.keys.clone().map(|key| args.get(key)).collect();
@@ -251,14 +262,18 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         name: &'a [u8],
         now_ms: i64,
     ) -> Result<Self, Edit<'d, Stream>> {
-        let Some(group) = stream.group_mut(place.group) else {
+        let seen = stream.group_mut(place.group).and_then(|mut group| {
+            let created = group.create_consumer(name, now_ms);
+            let consumer = created.or_else(|| group.find_consumer(name))?;
+            Some((
+                created,
+                consumer,
+                std::mem::replace(&mut group.consumer_mut(consumer).seen_ms, now_ms),
+            ))
+        });
+        let Some((created, consumer, seen_before_ms)) = seen else {
             return Err(stream);
         };
-        let created = group.create_consumer(name, now_ms);
-        let Some(consumer) = created.or_else(|| group.find_consumer(name)) else {
-            return Err(stream);
-        };
-        let seen_before_ms = std::mem::replace(&mut group.consumer_mut(consumer).seen_ms, now_ms);
         let must_log_consumer = created.is_some();
         if must_log_consumer {
             stream.note(events::CREATE_CONSUMER);
@@ -334,7 +349,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
                 continue;
             };
             reply::entry(out, found);
-            if let Some(group) = self.stream.group_mut(self.place.group)
+            if let Some(mut group) = self.stream.group_mut(self.place.group)
                 && let Some(pending) = group.pending(entry).copied()
             {
                 let delivery = LoggedDelivery {
@@ -439,7 +454,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
             read = self.stream.entries_read_after(read, at, entry);
             at = entry;
         }
-        let Some(group) = self.stream.group_mut(self.place.group) else {
+        let Some(mut group) = self.stream.group_mut(self.place.group) else {
             return;
         };
         group.last_id = group.last_id.max(last);
@@ -514,7 +529,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
             out.array(4);
             id::write(out, entry);
             reply::fields(out, found.fields);
-            let Some(group) = self.stream.group_mut(self.place.group) else {
+            let Some(mut group) = self.stream.group_mut(self.place.group) else {
                 continue;
             };
             let (idle, before) = match group.pending(entry) {

@@ -14,6 +14,7 @@
 
 use std::borrow::Cow;
 
+use holdfast_base_memory::request::checkpoint_before;
 use holdfast_resp::Reply;
 use holdfast_storage::data::StrRef;
 use holdfast_storage::value::Kind;
@@ -149,6 +150,7 @@ impl<'t> LcsTable<'t> {
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             ));
         }
+        checkpoint_before(size_of::<usize>() * b.len() + if keep { a.len() * b.len() / 8 } else { 0 });
         let places = places(a, b);
         let mut grows = Bits::with_capacity(if keep { a.len() * b.len() } else { 0 });
         // In `flat`, a bit is 1 if the cell equals its left neighbour, and 0 if the cell is larger. All cells in the

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use holdfast_base_memory::request::checkpoint_before;
 use holdfast_storage::data::{Data, Expiry, WrongType, raw_string};
 use holdfast_storage::effects::Event;
 
@@ -41,7 +42,15 @@ pub(crate) fn change_if<R>(
     touches: Range<usize>,
     change: impl FnOnce(&mut Vec<u8>) -> (bool, R),
 ) -> Result<R, WrongType> {
-    if let Some(old) = data.edit_string(key)? {
+    let old = data.edit_string(key)?;
+    if touches != ANYWHERE {
+        checkpoint_before(
+            touches
+                .end
+                .saturating_sub(old.as_ref().map_or(0, |old| old.get().len())),
+        );
+    }
+    if let Some(old) = old {
         return Ok(old.within(touches).finish_if(Some(event), change));
     }
     let mut text = Vec::new();

@@ -90,7 +90,7 @@ pub fn permit_prefixes(
     {
         return Ok(());
     }
-    let context = match (w.meter.in_script, &w.command.transaction) {
+    let context = match (w.command.context().in_script, &w.command.transaction) {
         (true, _) => Context::Lua,
         (false, Some(_)) => Context::Multi,
         (false, None) => Context::Toplevel,

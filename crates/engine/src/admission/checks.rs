@@ -2,8 +2,14 @@
 //!
 //! Every command passes most of them, so each check is inlined. A check calls a separate function for any further work.
 
+use std::time::Duration;
+
+use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::request;
 use holdfast_cluster_state::Feature;
 use holdfast_cluster_transactions::{Holds, Mode};
+use holdfast_commands::ctx::Outcome;
+use holdfast_commands::ctx::Port;
 use holdfast_commands::restored_feature;
 use holdfast_commands::spec::{CommandGroup, Flags, ValueNeed};
 use holdfast_resp::{Frame, OwnedFrame, Proto};
@@ -18,12 +24,14 @@ use crate::blocking::Waiter;
 use crate::client::flag;
 use crate::cold::command::{queued, read_values};
 use crate::engine::eviction::EvictionOutcome;
+use crate::locking::keys_of;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::import::RESERVE_DIVISOR;
 use crate::routing::route::Redirect;
 use crate::routing::waiters;
 use crate::session::Session;
 use crate::transactions::holds::{Turn, add_hold, add_holds_of};
+use crate::transactions::tentative::{self, DataCommand};
 use crate::wait::WaitReason;
 use crate::worker::{Source, Worker};
 use crate::{READONLY, STALE, observe};
@@ -46,6 +54,27 @@ pub(super) fn arity(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
         return Ok(());
     }
     Err(entry.spec.arity_error().into())
+}
+
+/// The memory of a key or channel that is kept in the tables of the server, without its name, in bytes.
+const KEPT_NAME_BYTES: usize = 512;
+
+/// Refuses a command that would keep more names than the reserve has room for, such as WATCH, BLPOP or SUBSCRIBE.
+#[inline(always)]
+pub(super) fn kept_names(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
+    let keeps_names = || {
+        entry.is_any(Flags::BLOCKING | Flags::SETS_CONNECTION)
+            || entry.spec.group == CommandGroup::Transactions
+    };
+    if frame.len() > MIN_SHARE_BYTES as usize / KEPT_NAME_BYTES && keeps_names() {
+        room_for_names(frame.len())?;
+    }
+    Ok(())
+}
+
+#[cold]
+fn room_for_names(count: usize) -> Checked {
+    request::check(count * KEPT_NAME_BYTES).map_err(|refused| refused.to_string().into())
 }
 
 /// Checks that the command has a valid number of arguments and may be called from a script.
@@ -228,7 +257,7 @@ fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
         Some(_) | None => entry.is(Flags::DENYOOM),
     };
-    if w.command.imports_slots && needs_memory() {
+    if w.command.context().imports_slots && needs_memory() {
         let limit = w.settings.maxmemory - w.settings.maxmemory / RESERVE_DIVISOR;
         deny_if(session.engine.lacks_room(limit), IMPORT_OOM)?;
     }
@@ -294,7 +323,7 @@ fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
         && let Some(redirect) = engine.redirect_to_primary()
     {
         // During a failover, the new primary may still be a replica and send the client back.
-        return Err(match engine.has_write_pause() {
+        return Err(match engine.write_stops.pauses_all_slots() {
             true => Denial::Wait(WaitReason::Pause.until_woken()),
             false => redirect.into(),
         });
@@ -361,7 +390,9 @@ pub(super) fn waiter_restore(w: &Worker, waiter: &Waiter) -> Checked {
 #[inline(always)]
 pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(
-        script.flags.has(ScriptFlags::NO_CLUSTER) && w.settings.limits.cluster,
+        script.flags.has(ScriptFlags::NO_CLUSTER)
+            && w.settings.limits.cluster
+            && w.command.context().port == Port::Own,
         "ERR Can not run script on cluster, 'no-cluster' flag is set.",
     )?;
     deny_if(
@@ -387,7 +418,9 @@ pub(super) fn script_admitted_as_write(script: &ScriptState, w: &Worker, entry: 
 /// `declares_writes` returns `true`.
 #[inline(always)]
 pub(super) fn script_memory_and_disk(session: &Session, script: &mut ScriptState, w: &mut Worker) -> Checked {
+    // Over several nodes, the owners of the keys check their own memory.
     let is_over = w.settings.maxmemory > 0
+        && session.remote.is_none()
         && match script.in_exec {
             // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
             // while EXEC holds its locks.
@@ -493,7 +526,10 @@ pub(super) fn recheck_slot(
     frame: &Frame<'_>,
     locked: &Locked<'_>,
 ) -> Checked {
-    if w.router.as_ref().is_some_and(|router| router.needs_recheck()) {
+    if w.router
+        .as_ref()
+        .is_some_and(|router| router.needs_recheck(&w.engine.write_stops))
+    {
         slots::locked_command(session, w, entry, frame, locked)?;
     }
     Ok(())
@@ -503,8 +539,8 @@ pub(super) fn recheck_slot(
 #[inline(always)]
 pub(super) fn not_held(
     session: &mut Session,
-    w: &Worker,
-    entry: &CommandEntry,
+    w: &mut Worker,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
 ) -> Checked {
     if w.engine.transactions.has_holds() {
@@ -514,29 +550,59 @@ pub(super) fn not_held(
 }
 
 #[inline(never)]
-fn wait_if_held(session: &mut Session, w: &Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
+fn wait_if_held(
+    session: &mut Session,
+    w: &mut Worker,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+) -> Checked {
     // A transaction ends only on a primary, and an import uses slots that cannot be held.
     let is_exempt = w.engine.role.is_replica() || session.importing.is_some();
     if is_exempt || w.engine.transactions.allows_command(turn(w), entry, frame) {
         return Ok(());
     }
-    Err(session.wait_for_holds(|holds| add_holds_of(holds, entry, frame)))
+    room_for_names(keys_of(entry, frame).len())?;
+    let command = DataCommand {
+        db: session.db,
+        entry,
+        frame: *frame,
+    };
+    Err(session.block_for_holds(
+        || blocking_time(w, command),
+        |holds| add_holds_of(holds, entry, frame),
+    ))
 }
 
-/// Delays EXEC while the keys of its commands or its watched keys are held. A script may use any key.
+/// Returns the time for which a client's command would block if its keys were missing.
+fn blocking_time(w: &mut Worker, command: DataCommand<'_>) -> Duration {
+    let may_block = command.entry.is(Flags::BLOCKING) && w.command.transaction.is_none();
+    match may_block.then(|| tentative::probe_empty(w, command)) {
+        Some(Ok(Outcome::Block(wait))) => wait.timeout_ms.map_or(Duration::MAX, Duration::from_millis),
+        Some(Ok(Outcome::Done) | Err(_)) | None => Duration::ZERO,
+    }
+}
+
+/// Delays EXEC while the keys of its commands or its watched keys are held. A script may use any key,
+/// unless it can be undone.
 #[inline(always)]
 pub(super) fn queue_not_held(
     session: &mut Session,
-    w: &Worker,
+    w: &mut Worker,
     queue: &[(&'static CommandEntry, OwnedFrame)],
 ) -> Checked {
-    let transactions = &w.engine.transactions;
-    if !transactions.has_holds() || w.engine.role.is_replica() || session.importing.is_some() {
+    if !w.engine.transactions.has_holds() || w.engine.role.is_replica() || session.importing.is_some() {
         return Ok(());
     }
+    let is_tentative = slots::is_tentative(session, w, queue);
+    let transactions = &w.engine.transactions;
+    room_for_names(
+        queued(queue)
+            .map(|(entry, frame)| keys_of(entry, &frame).len())
+            .sum(),
+    )?;
     let mut needed = Holds::new();
     for (entry, frame) in queued(queue) {
-        match observe::runs_script(entry) {
+        match observe::runs_script(entry) && !is_tentative {
             true => add_hold(&mut needed, None, Mode::Exclusive),
             false => add_holds_of(&mut needed, entry, &frame),
         }
@@ -558,12 +624,49 @@ pub(super) fn queue_not_held(
 pub(super) fn call_not_held(
     session: &mut Session,
     script: &ScriptState,
-    w: &Worker,
-    entry: &CommandEntry,
+    w: &mut Worker,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
 ) -> Checked {
-    if w.engine.transactions.has_holds() && !script.in_exec && !script.is_key_cleared {
+    if w.engine.transactions.has_holds()
+        && (!script.in_exec || w.command.is_tentative())
+        && !script.is_key_cleared
+    {
         wait_if_held(session, w, entry, frame)?;
+    }
+    Ok(())
+}
+
+/// Delays commands that may remove elements from a key that is promised to a blocked client.
+#[inline(always)]
+pub(super) fn not_promised<'f>(
+    session: &Session,
+    w: &Worker,
+    commands: impl IntoIterator<Item = (&'static CommandEntry, Frame<'f>)>,
+) -> Checked {
+    let promises = &w.engine.blocking.promises;
+    if w.router.is_none() || !promises.exist() {
+        return Ok(());
+    }
+    let delays = commands
+        .into_iter()
+        .filter_map(|(entry, frame)| promises.delay_ms(session.db, entry, &frame, w.steady_ms));
+    delays
+        .max()
+        .map_or(Ok(()), |ms| Err(Denial::Wait(WaitReason::Release.at_most(ms))))
+}
+
+/// Like [`not_promised`], for a command of a script that can still start again.
+#[inline(always)]
+pub(super) fn call_not_promised(
+    session: &Session,
+    script: &ScriptState,
+    w: &Worker,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+) -> Checked {
+    if w.router.is_some() && script.can_restart(w) {
+        not_promised(session, w, [(entry, *frame)])?;
     }
     Ok(())
 }
@@ -574,7 +677,7 @@ pub(super) fn waiter_not_held(w: &Worker, waiter: &Waiter, frame: &Frame<'_>) ->
     let transactions = &w.engine.transactions;
     if !transactions.has_holds()
         || w.engine.role.is_replica()
-        || transactions.allows_command(Turn::Now(w.command.holder), waiter.entry, frame)
+        || transactions.allows_command(Turn::Now(w.command.context().holder), waiter.entry, frame)
     {
         return Ok(());
     }
@@ -585,7 +688,10 @@ pub(super) fn waiter_not_held(w: &Worker, waiter: &Waiter, frame: &Frame<'_>) ->
 }
 
 fn turn(w: &Worker) -> Turn {
-    w.command.holder.map_or(Turn::Last, |own| Turn::Now(Some(own)))
+    w.command
+        .context()
+        .holder
+        .map_or(Turn::Last, |own| Turn::Now(Some(own)))
 }
 
 /// Delays a script until the values of its declared keys have been read from disk.
@@ -613,7 +719,7 @@ pub(super) fn queue_values(
 ) -> Checked {
     read_values(session, w, queued(queue), locked).map_err(|denial| match denial {
         Denial::Error(text) => format!("EXECABORT Transaction discarded because of: {text}").into(),
-        Denial::Redirect(_) | Denial::Wait(_) => denial,
+        Denial::Redirect(_) | Denial::StillHeld | Denial::Wait(_) => denial,
     })
 }
 
@@ -660,7 +766,7 @@ pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
     match waiters::elsewhere(routing, &w.engine.config, waiter) {
         Some(_) if waiter.client.has_flag(flag::STANDALONE) => Err(Redirect::Down.into()),
         Some(text) => Err(text.into()),
-        None if waiters::must_wait(routing, waiter) => Err(Redirect::Wait.into()),
+        None if waiters::must_wait(routing, &w.engine.write_stops, waiter) => Err(Redirect::Wait.into()),
         None => Ok(()),
     }
 }

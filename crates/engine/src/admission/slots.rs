@@ -14,6 +14,7 @@ use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 use crate::Engine;
 use crate::observe::runs_script;
 use crate::registry::CommandEntry;
+use crate::registry::Run;
 use crate::routing::endpoint::ClientNetwork;
 use crate::routing::import::Importing;
 use crate::routing::route::{ClientMode, Redirect, Routing};
@@ -44,7 +45,7 @@ pub const LATE: &str =
 pub fn mark_admitted(w: &mut Worker) {
     if let Some(router) = &mut w.router {
         let is_ok = router.routing.is_ok(&w.engine.config, router.reader.view());
-        router.is_admitted = is_ok && !router.routing.slot_pause.is_on();
+        router.is_admitted = is_ok && !w.engine.write_stops.has_handoff();
     }
 }
 
@@ -213,9 +214,9 @@ fn keyless_command(session: &Session, w: &mut Worker, entry: &CommandEntry) -> R
     {
         return Err(Redirect::CrossSlot);
     }
-    match &w.router {
-        Some(router) if router.routing.slot_pause.blocks_keyless(entry) => Err(Redirect::Wait),
-        Some(_) | None => Ok(()),
+    match w.engine.write_stops.blocks_keyless(entry) {
+        true => Err(Redirect::Wait),
+        false => Ok(()),
     }
 }
 
@@ -262,9 +263,9 @@ pub fn queue(
     if w.router.is_none() {
         return Ok(());
     }
+    let is_undoable = can_undo(queue);
     for (entry, _) in queue {
-        // Undoing a script here would have to undo the commands before it too.
-        if (entry.uses_all_keys() || runs_script(entry)) && session.sees_other_nodes(w) {
+        if (entry.uses_all_keys() || (runs_script(entry) && !is_undoable)) && session.sees_other_nodes(w) {
             return Err(Redirect::CrossSlot);
         }
         keyless_command(session, w, entry)?;
@@ -274,6 +275,31 @@ pub fn queue(
         .filter(|(entry, _)| !entry.spec.keys.is_empty())
         .filter_map(|(entry, owned)| Some((*entry, owned.frame()?)));
     decide(session, w, locked, commands, None, RoutedFor::Transaction).map(drop)
+}
+
+/// Returns `true` if a transaction has a script that may use keys of other nodes. It first runs here, and is undone if that
+/// script meets such a key or a held one.
+pub fn is_tentative(
+    session: &Session,
+    w: &mut Worker,
+    queue: &[(&'static CommandEntry, holdfast_resp::OwnedFrame)],
+) -> bool {
+    if !session.is_standalone || !queue.iter().any(|(entry, _)| runs_script(entry)) || !can_undo(queue) {
+        return false;
+    }
+    // The answer must not turn from `true` to `false` with the view.
+    if session.sees_other_nodes(w) {
+        w.engine.transactions.note_use();
+    }
+    w.engine.transactions.is_used()
+}
+
+fn can_undo(queue: &[(&'static CommandEntry, holdfast_resp::OwnedFrame)]) -> bool {
+    queue.iter().all(|(entry, _)| {
+        (matches!(entry.run, Run::Data(_)) && !entry.uses_all_keys())
+            || runs_script(entry)
+            || entry.is(Flags::PUBLISHES)
+    })
 }
 
 /// Verifies that a script may run this command on this node. `slot` is `Some` if all the script's keys must be in one
@@ -355,7 +381,7 @@ fn decide<'f>(
     let view = reader.seen();
     let mut routing = Routing::new(view);
     routing.may_cross_slots = session.is_standalone;
-    let mut writes = false;
+    let (stops, mut writes, mut is_handed_off) = (&engine.write_stops, false, false);
     for (entry, frame) in commands {
         writes |= entry.may_replicate();
         routing.command(entry, by == RoutedFor::Transaction);
@@ -368,6 +394,7 @@ fn decide<'f>(
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
+            is_handed_off |= stops.has_handoff() && stops.would_lose(hash.slot);
             routing.add(key, hash.slot, || key_lookup.exists(key, hash))?;
         }
     }
@@ -388,8 +415,8 @@ fn decide<'f>(
         }
         return Err(redirect);
     }
-    // Delay writes on the old primary during a manual failover's write pause.
-    if writes && locked.is_some() && cluster.is_sealed() {
+    // A write may have passed the check for a pause before it waited for its locks.
+    if writes && locked.is_some() && stops.is_log_closed() {
         return Err(Redirect::Wait);
     }
     // Delay commands on the new primary from the time its promotion is committed until it stops running as a replica.
@@ -400,10 +427,10 @@ fn decide<'f>(
     {
         return Err(Redirect::Wait);
     }
-    match routing.slot() {
-        Some(slot) if writes && !ignores_changes && cluster.slot_pause.holds(slot) => Err(Redirect::Wait),
-        slot => Ok(slot),
+    if writes && is_handed_off && !ignores_changes {
+        return Err(Redirect::Wait);
     }
+    Ok(routing.slot())
 }
 
 /// Checks commands that arrive as part of a slot migration. The import must still be active, and every key must be in a

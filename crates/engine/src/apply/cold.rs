@@ -3,6 +3,7 @@
 //! Must not know: where the commands come from.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use super::{Applier, find};
 use crate::cold::command::{needed_keys, queued, start_reads};
 use crate::locking::{add_shards_of_queue, shards_of};
 use crate::registry::CommandEntry;
+use crate::worker::Source;
 
 /// The number of later commands whose values are read together with those of the current one.
 const READ_AHEAD_COMMANDS: usize = 128;
@@ -31,6 +33,9 @@ impl Applier {
         upcoming: &[u8],
     ) -> Vec<Arc<dyn ColdRead>> {
         let (engine, db) = (self.w.engine_handle(), self.session.db);
+        if self.w.source == Source::Replay {
+            engine.cold.is_replaying.store(true, Relaxed);
+        }
         while self.must_wait_for_cooling() && !self.must_stop_waiting() {
             engine.cold.wake_cooler();
             engine.cold.wait_for_room(STOP_CHECK_INTERVAL);
@@ -75,15 +80,14 @@ impl Applier {
     /// Returns `true` if memory is full while values move to disk. An applier's own settings have no `maxmemory`.
     fn must_wait_for_cooling(&self) -> bool {
         let engine = &self.w.engine;
-        crate::memory::publish();
         let maxmemory = engine.config.maxmemory();
         maxmemory > 0 && engine.cold.can_make_room() && engine.is_over(maxmemory)
     }
 
     /// Returns `true`, after a pause, if a command that has failed with `error` must run again. It has changed nothing.
     #[cold]
-    pub(super) fn should_retry(&self, error: &str) -> bool {
-        let is_slow = error == ColdError::Timeout.to_string() && !self.must_stop_waiting();
+    pub(super) fn should_retry(&self, error: ColdError) -> bool {
+        let is_slow = error == ColdError::Timeout && !self.must_stop_waiting();
         if is_slow {
             std::thread::sleep(STOP_CHECK_INTERVAL);
         }

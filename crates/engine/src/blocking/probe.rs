@@ -1,7 +1,7 @@
 //! Waits on behalf of a command that is blocked on the keys of several nodes (ADR 0076).
 //!
 //! A *probe* has a place in a key's queue like any waiter, but it takes nothing. At its turn, it reports that its command
-//! could run. The clients behind it are served when it is removed, or when the key changes again.
+//! could run. The key is then [promised](super::promises) to it, and the clients behind it are served when it is removed.
 //!
 //! Must not know: who gets the report.
 
@@ -16,6 +16,7 @@ use holdfast_resp::Proto;
 use super::{Blocked, Waiter};
 use crate::client::Client;
 use crate::transactions::tentative::{self, DataCommand};
+use crate::wait::WaitReason;
 use crate::worker::Worker;
 use crate::{execute, locking};
 
@@ -95,7 +96,11 @@ impl Probe {
     }
 
     fn serve_keys(&self, w: &mut Worker) {
-        w.command.effects.ready.extend(self.0.own_keys());
-        execute::react(w);
+        let engine = w.engine_handle();
+        engine.blocking.promises.pass_on(self.0.own_keys(), || {
+            w.command.effects.ready.extend(self.0.own_keys());
+            execute::react(w);
+        });
+        engine.waits.wake(WaitReason::Release);
     }
 }

@@ -162,14 +162,16 @@ fn serve(
             entry: waiter.entry,
             frame,
         };
-        if probe.has_reported.load(Ordering::Acquire) {
-            return ServeOutcome::Over;
+        if !probe.has_reported.load(Ordering::Acquire) {
+            if let Ok(Outcome::Block(wait)) = tentative::probe(w, locked, command) {
+                return ServeOutcome::StillBlocked(wait.retry_ms);
+            }
+            probe.has_reported.store(true, Ordering::Release);
+            if waiter.entry.is(Flags::WRITE) {
+                engine.blocking.promises.make(key, w.steady_ms);
+            }
+            (probe.report)();
         }
-        if let Ok(Outcome::Block(wait)) = tentative::probe(w, locked, command) {
-            return ServeOutcome::StillBlocked(wait.retry_ms);
-        }
-        probe.has_reported.store(true, Ordering::Release);
-        (probe.report)();
         // Leave the elements for this probe's command, unless it only reads them.
         return match waiter.entry.is(Flags::WRITE) {
             true => ServeOutcome::StillBlocked(None),
@@ -215,7 +217,7 @@ fn serve(
     };
     // Build the waiter's reply in a separate buffer, because `w.reply` holds the reply to the command that changed the
     // key.
-    let outer = std::mem::replace(&mut w.reply, Reply::new(Vec::new(), waiter.proto));
+    let reply = Reply::new(Vec::new(), waiter.proto);
     let issuer = Issuer {
         client: Some(Arc::clone(&waiter.client)),
         client_id: waiter.client.id,
@@ -226,13 +228,15 @@ fn serve(
     };
     let pusher = std::mem::replace(&mut w.command.issuer, issuer);
     record::locked(w);
-    let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(&frame), locked);
-    if wait.is_none() && w.router.is_some() {
-        let begin = Reply::new(Vec::new(), waiter.proto).mark();
-        admission::confirm_reply(w, waiter.entry, &frame, begin, waiter.entry.is(Flags::WRITE));
-    }
+    let (wait, inner) = w.with_reply(reply, |w| {
+        let begin = w.reply.mark();
+        let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(&frame), locked);
+        if wait.is_none() && w.router.is_some() {
+            admission::confirm_reply(w, waiter.entry, &frame, begin, waiter.entry.is(Flags::WRITE));
+        }
+        wait
+    });
     w.command.issuer = pusher;
-    let inner = std::mem::replace(&mut w.reply, outer);
     if let Some(Suspension::Keys(wait)) = wait.as_deref() {
         return ServeOutcome::StillBlocked(wait.retry_ms);
     }

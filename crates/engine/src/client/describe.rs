@@ -29,7 +29,7 @@ pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
          qbuf={query_buffer} qbuf-free=0 argv-mem=0 multi-mem={multi_mem} rbs=0 rbp=0 obl=0 oll={} omem={output} \
          tot-mem={total} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} capa={} \
          tot-net-in={} tot-net-out={} tot-cmds={}",
-        client.id,
+        client.listed_id,
         client.addr,
         client.laddr,
         client.fd,

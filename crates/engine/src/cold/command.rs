@@ -13,6 +13,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use holdfast_base_memory::data;
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Ctx, Handler};
 use holdfast_commands::spec::{LogRole, ValueNeed};
@@ -187,6 +188,11 @@ pub(crate) fn settle(
     frame: &Frame<'_>,
     locked: &mut Locked<'_>,
 ) {
+    if w.source == Source::Replay {
+        pack_replayed(&w.engine, db, entry, frame, locked);
+    }
+    // Undoing a change needs the changed value hot.
+    let may_cool_changed = !w.command.effects.journal.is_on() && !w.command.is_tentative();
     let warming = &mut w.command.effects.warming;
     if warming.warmed.is_empty() && warming.warmed_nodes.is_empty() && !w.settings.cools_after_every_command {
         return;
@@ -195,21 +201,20 @@ pub(crate) fn settle(
     let warmed_nodes = std::mem::take(&mut warming.warmed_nodes);
     let (engine, tier) = (&w.engine, &w.engine.cold.tier);
     if w.settings.cools_after_every_command {
-        // Undoing a change may need a value that was hot before the command. One that was cold has been saved whole.
-        for key in keys_of(entry, frame)
-            .into_iter()
-            .filter(|_| !w.command.is_tentative())
-            .chain(warmed.iter().map(|(key, _)| &**key))
-        {
-            if tier.has_disk() {
+        let own_keys = keys_of(entry, frame).into_iter().filter(|_| may_cool_changed);
+        for key in own_keys.chain(warmed.iter().map(|(key, _)| &**key)) {
+            if tier.has_disk() && may_cool_changed {
                 locked.cool_nodes(db, key, &mut |node| tier.cool_regardless(b"", node));
             }
-            locked.cool(db, key, |value| tier.cool_regardless(key, value));
+            locked.cool(db, key, |value| {
+                may_cool_changed
+                    .then(|| tier.cool_regardless(key, value))
+                    .flatten()
+            });
         }
         return;
     }
-    crate::memory::publish();
-    let (used_bytes, limit_bytes) = (engine.counted_bytes(), engine.memory_limit());
+    let (used_bytes, limit_bytes) = (data::total(), engine.memory_limit());
     let is_short = Conditions::is_short_of_memory(used_bytes, limit_bytes);
     let evicts = w.settings.maxmemory > 0
         && w.settings.policy != EvictionPolicy::NoEviction
@@ -231,10 +236,22 @@ pub(crate) fn settle(
             locked.drop_packed_copy(db, &key);
         } else {
             // A changed value is not written to disk here, because that may wait. Writers wait for room instead.
-            let packs = !tier.has_disk() && engine.config.value_compression();
+            let packs = may_cool_changed && !tier.has_disk() && engine.config.value_compression();
             locked.cool(db, &key, |value| {
                 packs.then(|| tier.cool(&key, value, 0)).flatten()
             });
+        }
+    }
+}
+
+/// Packs the values of a replayed command once half of the memory is used. A replay is much faster than the clients
+/// were, so its values would not become idle in time.
+#[cold]
+fn pack_replayed(engine: &Engine, db: u32, entry: &CommandEntry, frame: &Frame<'_>, locked: &mut Locked<'_>) {
+    let tier = &engine.cold.tier;
+    if engine.config.value_compression() && !tier.has_disk() && engine.is_over(engine.memory_limit() / 2) {
+        for key in keys_of(entry, frame) {
+            locked.cool(db, key, |value| tier.cool(key, value, 0));
         }
     }
 }

@@ -1,23 +1,21 @@
 //! Checks `maxmemory` and evicts keys to stay within it. [`holdfast_storage::evict`] chooses the keys.
 //!
-//! The exact memory use is a sum over all threads, so a thread computes it only when it has used up its [`Headroom`].
+//! Only data counts (ADR 0085). Its size is a sum over all threads, so a thread computes it only when it has used up its [`Headroom`].
 //! Eviction frees a little more than necessary, so that the next commands find headroom too (ADR 0062).
 //!
 //! Must not know: how keys are chosen for eviction.
 
 use std::time::Instant;
 
+use holdfast_base_memory::data;
 use holdfast_storage::evict::{EvictionPolicy, NoVictim};
 use holdfast_tier::Conditions;
 
 use super::Engine;
-use crate::execute::Freed;
+use crate::execute;
+use crate::execute::Eviction;
 use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
-use crate::{execute, memory};
-
-/// The lowest result of [`Engine::cache_budget`].
-const MIN_CACHE_BUDGET_BYTES: u64 = 16 << 20;
 
 /// Eviction stops at most this fraction of `maxmemory` below the limit.
 const SLACK_DIVISOR: u64 = 512;
@@ -47,7 +45,7 @@ pub(super) struct EvictionLow {
 pub struct Headroom {
     /// The `maxmemory` that the measurement was compared with.
     maxmemory: u64,
-    /// The value of [`memory::growth`] above which memory use may exceed `maxmemory`.
+    /// The value of [`data::growth`] above which memory use may exceed `maxmemory`.
     max_growth: i64,
     /// The monotonic time at which memory was last full and no key could be evicted, in ms.
     pub(crate) exhausted_ms: Option<i64>,
@@ -59,7 +57,7 @@ impl Headroom {
     /// Returns `true` if memory use is known to be within `maxmemory`, apart from the other threads' unreported growth.
     #[inline]
     pub(crate) fn remains(&self, maxmemory: u64) -> bool {
-        self.maxmemory == maxmemory && memory::growth() <= self.max_growth
+        self.maxmemory == maxmemory && data::growth() <= self.max_growth
     }
 
     /// Makes the thread measure again before its next write.
@@ -69,10 +67,9 @@ impl Headroom {
 }
 
 impl Engine {
-    /// Returns `true` if memory use exceeds `maxmemory`. The bytes reported by `uncounted_bytes` are excluded.
-    #[inline]
+    /// Returns `true` if the data exceeds `maxmemory`.
     pub fn is_over(&self, maxmemory: u64) -> bool {
-        memory::used() > maxmemory && self.counted_bytes() > maxmemory
+        data::total() > maxmemory
     }
 
     /// Like [`Self::is_over`], but returns `false` if values can move to disk.
@@ -80,91 +77,25 @@ impl Engine {
         !self.cold.can_make_room() && self.is_over(maxmemory)
     }
 
-    /// Returns the bytes that count toward `maxmemory`.
-    pub(crate) fn counted_bytes(&self) -> u64 {
-        let pending_free_bytes = self.pending_free_bytes();
-        // Other threads can change the exempt bytes at any time, so sample them both before and after `used`. Take the
-        // larger sample, because subtracting too little would evict keys needlessly.
-        let exempt = self.exempt_bytes();
-        let used = memory::used();
-        let exempt = exempt.max(self.exempt_bytes());
-        used.saturating_sub(pending_free_bytes + exempt)
-    }
-
     /// Measures and records the worker's headroom. Returns it in bytes; it is negative above `maxmemory`.
     fn measure_headroom(&self, w: &mut Worker) -> i64 {
         let maxmemory = w.settings.maxmemory;
         // Read the growth first. Anything that is allocated meanwhile then counts twice rather than not at all.
-        let growth = memory::growth();
-        let counted_bytes = self.counted_bytes();
+        let growth = data::growth();
+        let counted_bytes = data::total();
         if self.cold.can_make_room() && Conditions::is_short_of_memory(counted_bytes, maxmemory) {
             self.cold.wake_cooler();
         }
         let headroom = i64::try_from(maxmemory).unwrap_or(i64::MAX) - counted_bytes as i64;
         w.headroom.maxmemory = maxmemory;
-        // A measurement is too low while a large value is being freed, so rely on it only for a little growth.
+        // Growth that an exiting thread has not reported is lost, so rely on a measurement only for a little growth.
         w.headroom.max_growth = growth + headroom.min(2 * self.max_slack_bytes());
         headroom
     }
 
     /// Returns the headroom with which every worker can grow by one step before it measures again.
     fn max_slack_bytes(&self) -> i64 {
-        memory::GROWTH_STEP_BYTES * self.rows.io_threads as i64
-    }
-
-    /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, values queued for the
-    /// `reclaim` thread, and old values that a snapshot has yet to write.
-    fn pending_free_bytes(&self) -> u64 {
-        let old_values = self.snapshot.lock().as_ref().map_or(0, |cut| cut.waiting_bytes());
-        self.log.held_bytes() + self.reclaim.pending_bytes() + old_values as u64
-    }
-
-    /// Returns the bytes that do not count toward `maxmemory`, because they will be freed without eviction ([ADR
-    /// 0030]):
-    ///
-    /// - Log data beyond `repl-backlog-size` that replicas have yet to read. If this data counted, each eviction would
-    ///   grow the log and cause another eviction, until no key was left.
-    /// - Values waiting for the `reclaim` thread.
-    /// - The old values of a snapshot. An evicted key becomes one, so eviction would otherwise free nothing.
-    /// - Memory that has its own budget, and is held under a [`memory::MemoryCharge`].
-    /// - The buffers of clients, and the tracking table. Both have limits of their own.
-    /// - The buffers and statistics of each thread, so that the number of threads does not decide how many keys fit.
-    ///
-    /// [ADR 0030]: ../../../../docs/internals/adr/0030-memory-accounting.md
-    pub fn uncounted_bytes(&self) -> u64 {
-        self.pending_free_bytes() + self.exempt_bytes()
-    }
-
-    /// Returns the part of [`Self::uncounted_bytes`] that the threads keep for their buffers and statistics.
-    pub fn thread_bytes(&self) -> u64 {
-        holdfast_base_threads::budget::charged_for_threads() + self.log.staging_bytes()
-    }
-
-    /// Returns the bytes that have a budget of their own.
-    fn exempt_bytes(&self) -> u64 {
-        memory::charged() + memory::client_buffers() + self.tracking.bytes() as u64 + self.log.staging_bytes()
-    }
-
-    /// Returns the budget of the script cache, and that of the tracking table, in bytes.
-    pub fn cache_budget(&self) -> usize {
-        (self.memory_limit() / 8).max(MIN_CACHE_BUDGET_BYTES) as usize
-    }
-
-    /// Updates the limits of client buffers and the tracking table, which follow the configuration and the free memory.
-    pub fn update_budgets(&self) {
-        let maxmemory = self.config.maxmemory();
-        let used = memory::used().saturating_sub(memory::client_buffers());
-        self.client_memory
-            .set_limit(self.config.maxmemory_clients(), maxmemory);
-        self.client_memory
-            .set_automatic_limit(memory::process_limit(), used, maxmemory);
-        self.tracking.set_budget(self.cache_budget());
-    }
-
-    /// Returns the limit of which memory budgets are a fraction, in bytes: the lowest of `maxmemory`, the cgroup's limit
-    /// and the machine's memory.
-    pub fn memory_limit(&self) -> u64 {
-        holdfast_base_threads::budget::effective_limit(self.config.maxmemory())
+        data::GROWTH_STEP_BYTES * self.rows.io_threads as i64
     }
 
     /// Returns `true` on a replica that leaves eviction to its primary.
@@ -230,22 +161,26 @@ impl Engine {
         // Between measurements, this thread's own counters tell how much it has freed.
         let (mut keys, mut freed_bytes, mut unmeasured_bytes) = (0, 0, 0);
         while !self.is_eviction_suspended(w) {
-            let before = memory::allocated_by_thread();
-            let freed = match execute::evict(w) {
-                Ok(Freed::Never) => return wait_for_victim(w),
-                Ok(freed) => freed,
+            // Evicting a key on disk frees disk space. Once there is enough of that, values in memory can move there.
+            if self.cold.resume_if_reclaimable() {
+                return EvictionOutcome::Cooling;
+            }
+            let before = data::by_thread();
+            match execute::evict(w) {
+                Ok(Eviction::Held) => return wait_for_victim(w),
+                Ok(Eviction::Done) => {}
                 Err(NoVictim::NoKeys) if self.measure_headroom(w) < 0 => return EvictionOutcome::OutOfMemory,
                 Err(NoVictim::NoKeys | NoVictim::TryLater) => break,
-            };
-            let bytes = before - memory::allocated_by_thread();
+            }
+            let bytes = before - data::by_thread();
             w.headroom.held_victims_ms = None;
             keys += 1;
             freed_bytes += bytes.max(0);
             unmeasured_bytes += bytes;
             let is_late = keys % KEYS_PER_TIME_CHECK == 0
                 && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us);
-            let is_due = unmeasured_bytes >= (slack - headroom).min(memory::GROWTH_STEP_BYTES);
-            if is_due || is_late || freed == Freed::Later || bytes <= 0 {
+            let is_due = unmeasured_bytes >= (slack - headroom).min(data::GROWTH_STEP_BYTES);
+            if is_due || is_late {
                 (headroom, unmeasured_bytes) = (self.measure_headroom(w), 0);
                 // Other threads may use up the slack as fast as this thread frees it.
                 if headroom >= slack || (headroom >= 0 && (is_late || freed_bytes >= slack)) {
@@ -266,7 +201,7 @@ impl Engine {
     ///   continue while eviction works toward a newly lowered `maxmemory`.
     #[cold]
     pub(crate) fn eviction_keeps_up(&self, maxmemory: u64) -> bool {
-        let used = memory::used().saturating_sub(self.uncounted_bytes());
+        let used = data::total();
         let config_version = self.config.version();
         let mut low = self.eviction_low.lock();
         if low.is_none_or(|low| low.config_version != config_version || used <= low.used) {

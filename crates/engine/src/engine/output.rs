@@ -8,6 +8,7 @@ use holdfast_config::{self as config, OutputLimit};
 
 use super::Engine;
 use crate::client::{Client, ClientClass, flag};
+use crate::memory::Share;
 
 impl Engine {
     fn output_limit(&self, client: &Client) -> OutputLimit {
@@ -22,12 +23,22 @@ impl Engine {
             ClientClass::Pubsub => config::OutputClass::Pubsub,
         });
         if class == ClientClass::Replica && limit.hard_bytes > 0 {
+            if self.configured_replica_limit().is_none() {
+                limit.hard_bytes = limit.hard_bytes.min(self.share(Share::Log));
+            }
             // Raise a replica's limit to at least the backlog size. A lower limit would save no memory, because the
             // backlog is kept anyway.
             let kept = self.config.repl_backlog_size() as u64;
             limit.hard_bytes = limit.hard_bytes.max(kept);
         }
         limit
+    }
+
+    /// Returns the hard limit of replicas in bytes, unless it has its default value. The reserve limits that one.
+    pub(super) fn configured_replica_limit(&self) -> Option<u64> {
+        const DEFAULT_BYTES: u64 = 256 << 20;
+        let limit = self.config.client_output_limit(config::OutputClass::Replica);
+        Some(limit.hard_bytes).filter(|bytes| *bytes != DEFAULT_BYTES)
     }
 
     /// Sets a client's mailbox limit to the hard output limit of its client class.

@@ -1,9 +1,9 @@
 //! Decides whether a command must wait before it is admitted. There are three reasons to wait: CLIENT PAUSE
-//! (<https://redis.io/commands/client-pause>), a write pause that the server started, and write throttling.
+//! (<https://redis.io/commands/client-pause>), a [`crate::write_stop`], and write throttling.
 //!
 //! Must not know: how a connection waits.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use holdfast_commands::spec::Flags;
 
@@ -21,29 +21,13 @@ pub enum PauseMode {
     All,
 }
 
-/// A reason for pausing writes, other than CLIENT PAUSE.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub enum WritePause {
-    /// A FAILOVER command is in progress.
-    Failover = 1,
-    /// The server is waiting for its replicas before shutdown.
-    Shutdown = 2,
-    /// This primary is handing over to a replica in a manual cluster failover.
-    ManualFailover = 4,
-    /// All primaries are about to start the snapshots of a backup.
-    Backup = 8,
-}
-
-/// The pauses that are in effect.
+/// The state of CLIENT PAUSE.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
     /// The end of CLIENT PAUSE on the monotonic clock, in ms, or 0.
     until_ms: AtomicI64,
     /// True if CLIENT PAUSE also applies to reads.
     is_for_all: AtomicBool,
-    /// The reasons why writes are paused, as bits of [`WritePause`].
-    holds: AtomicU8,
 }
 
 impl Engine {
@@ -65,23 +49,9 @@ impl Engine {
         self.waits.wake(WaitReason::Pause);
     }
 
-    /// Starts or ends the write pause identified by `why`. CLIENT UNPAUSE has no effect on these pauses.
-    pub fn set_write_pause(&self, why: WritePause, on: bool) {
-        if on {
-            self.pauses.holds.fetch_or(why as u8, Ordering::AcqRel);
-        } else {
-            self.pauses.holds.fetch_and(!(why as u8), Ordering::AcqRel);
-            self.waits.wake(WaitReason::Pause);
-        }
-    }
-
     /// Returns `true` during CLIENT PAUSE or an internal write pause.
     pub fn is_paused(&self) -> bool {
-        self.has_write_pause() || self.is_paused_by_client()
-    }
-
-    pub(crate) fn has_write_pause(&self) -> bool {
-        self.pauses.holds.load(Ordering::Acquire) != 0
+        self.write_stops.pauses_all_slots() || self.is_paused_by_client()
     }
 
     fn is_paused_by_client(&self) -> bool {
@@ -96,24 +66,28 @@ impl Engine {
         }
     }
 
+    /// Returns how a task waits for the end of the pauses, or `None` if there is none.
+    pub fn wait_for_pauses(&self) -> Option<Wait> {
+        let (reason, timeout_ms) = (WaitReason::Pause, self.client_pause_left_ms());
+        (timeout_ms.is_some() || self.write_stops.pauses_all_slots()).then_some(Wait { reason, timeout_ms })
+    }
+
     /// Returns the fields `paused_reason`, `paused_actions` and `paused_timeout_milliseconds` of INFO, as in Valkey. The
     /// server's own pauses have no timeout.
     pub fn describe_pause(&self) -> (&'static str, &'static str, u64) {
-        let holds = self.pauses.holds.load(Ordering::Acquire);
-        match self.client_pause_left_ms() {
-            Some(ms) if self.pauses.is_for_all.load(Ordering::Relaxed) => ("client_pause", "all", ms),
-            _ if holds & WritePause::Shutdown as u8 != 0 => ("shutdown_in_progress", "write", 0),
-            _ if holds == WritePause::Backup as u8 => ("backup_in_progress", "write", 0),
-            _ if holds != 0 => ("failover_in_progress", "write", 0),
-            Some(ms) => ("client_pause", "write", ms),
-            None => ("none", "none", 0),
+        match (self.client_pause_left_ms(), self.write_stops.reason()) {
+            (_, Some(reason)) if self.write_stops.is_in_final_save() => (reason, "all", 0),
+            (Some(ms), _) if self.pauses.is_for_all.load(Ordering::Relaxed) => ("client_pause", "all", ms),
+            (_, Some(reason)) => (reason, "write", 0),
+            (Some(ms), None) => ("client_pause", "write", ms),
+            (None, None) => ("none", "none", 0),
         }
     }
 
     /// Returns `true` if a pause is active at the given monotonic time, in ms.
     #[inline]
     pub fn is_paused_at(&self, steady_ms: i64) -> bool {
-        steady_ms < self.pauses.until_ms.load(Ordering::Acquire) || self.has_write_pause()
+        steady_ms < self.pauses.until_ms.load(Ordering::Acquire) || self.write_stops.pauses_all_slots()
     }
 
     /// Returns `true` if expiry and eviction are suspended. They are suspended while data is being loaded, while
@@ -140,7 +114,9 @@ impl Engine {
     /// Returns `false` if [`Self::pauses`] would be `None` for every command. Does not read the clock.
     #[inline(always)]
     pub(crate) fn may_pause(&self) -> bool {
-        self.has_write_pause() || self.pauses.until_ms.load(Ordering::Acquire) != 0 || self.throttle.is_on()
+        self.write_stops.pauses_all_slots()
+            || self.pauses.until_ms.load(Ordering::Acquire) != 0
+            || self.throttle.is_on()
     }
 
     /// Returns how the command must wait, either because of a pause or because writes are throttled.
@@ -153,12 +129,13 @@ impl Engine {
         let runs_writes =
             || entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e)));
         let timeout_ms = self.client_pause_left_ms();
-        if timeout_ms.is_none() && !self.has_write_pause() {
+        if timeout_ms.is_none() && !self.write_stops.pauses_all_slots() {
             // Throttling does not delay a write that is only being queued in MULTI, because no data changes until EXEC.
             let wait = self.throttle.wait(waited);
             return wait.filter(|_| (writes(entry) && multi.is_none()) || runs_writes());
         }
-        let is_paused = match timeout_ms.is_some() && self.pauses.is_for_all.load(Ordering::Relaxed) {
+        let is_for_all = timeout_ms.is_some() && self.pauses.is_for_all.load(Ordering::Relaxed);
+        let is_paused = match is_for_all || self.write_stops.is_in_final_save() {
             true => !entry.is(Flags::ALLOW_PAUSED),
             false => writes(entry) || runs_writes(),
         };

@@ -16,6 +16,7 @@ use holdfast_storage::types::stream::{DedupLimits, StreamLimits};
 use holdfast_storage::types::zset::ZsetLimits;
 
 use super::Engine;
+use crate::memory::Share;
 use crate::worker::{Source, Worker};
 
 impl Engine {
@@ -63,23 +64,12 @@ impl Engine {
             skip_checksum: self.debug.skip_checksum.load(Ordering::Relaxed),
             cluster: config.cluster_enabled(),
             links_need_one_slot: config.cluster_enabled(),
-            scan_last_slot: None,
+
             forced_style: match config.module_compatibility() {
                 ModuleCompatibility::Auto => None,
                 ModuleCompatibility::Redis => Some(ModuleStyle::Redis),
                 ModuleCompatibility::Valkey => Some(ModuleStyle::Valkey),
             },
-        }
-    }
-
-    /// Returns the effective value of `command-memory-limit`, in bytes.
-    pub fn command_memory_limit(&self) -> usize {
-        match self.config.command_memory_limit() {
-            // All commands together may take twice the limit, which is then a quarter of the process's memory.
-            0 => (self.memory_limit() / 4)
-                .min(crate::memory::process_limit() / 8)
-                .clamp(16 << 20, 512 << 20) as usize,
-            bytes => bytes,
         }
     }
 
@@ -116,6 +106,9 @@ impl Engine {
         w.settings.cools_after_every_command = config.cool_after_every_command();
         w.settings.tracking_max_keys = config.tracking_table_max_keys();
         self.update_budgets();
+        let clients = self.share(Share::Clients) as usize;
+        w.reply
+            .measure(clients.max(self.client_memory.configured_limit()));
         w.settings.import_mode = config.import_mode();
         w.settings.maxmemory = config.maxmemory();
         w.settings.policy = self.policy();

@@ -13,6 +13,7 @@
 //!
 //! Must not know: handlers, sessions.
 
+use holdfast_base_memory::data::Provisional;
 use holdfast_commands::args::Args;
 use holdfast_storage::keyspace::Locked;
 
@@ -59,7 +60,10 @@ impl Change {
             ChangeKind::Group | ChangeKind::Transaction => {
                 debug_assert!(!w.command.in_group, "groups of changes do not nest");
                 w.command.in_group = true;
-                w.command.transaction = (kind == ChangeKind::Transaction).then(Transaction::default);
+                w.command.transaction = (kind == ChangeKind::Transaction).then(|| Transaction {
+                    provisional: Some(Provisional::begin()),
+                    ..Transaction::default()
+                });
             }
         }
         Self {

@@ -14,6 +14,7 @@ use crate::observe::monitor::MonitorSource;
 use crate::observe::redact::Secrets;
 use crate::observe::{CLOCK_STALE_AFTER_NS, cpu_ms, runs_script};
 use crate::registry::CommandEntry;
+use crate::worker::Source;
 use crate::worker::Worker;
 
 /// State captured at the start of a command.
@@ -55,9 +56,12 @@ pub fn begin(w: &Worker) -> CommandStart {
     }
 }
 
-/// Records a finished command. Its reply is the last one in the buffer.
+/// Records a finished command, unless it comes from the AOF. Its reply is the last one in the buffer.
 #[inline(always)]
 pub fn end(w: &mut Worker, began: CommandStart, ended: &CommandEnd<'_>) {
+    if w.source == Source::Replay {
+        return;
+    }
     let now = w.meter.clock.ticks();
     let nanos = w.meter.clock.nanos(began.ticks, now);
     w.meter.mark = now;
@@ -92,7 +96,7 @@ pub fn feed_monitors_early(w: &mut Worker, ended: &CommandEnd<'_>) {
 fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     // Refresh the cached time after a slow command. Inside a transaction or script, all commands must see the same
     // time, so it is not refreshed there.
-    if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.command.transaction.is_none() {
+    if nanos >= CLOCK_STALE_AFTER_NS && !w.command.context().in_script && w.command.transaction.is_none() {
         w.read_clocks();
     }
     if w.meter.watched {
@@ -188,7 +192,7 @@ fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
 /// Returns the sender of the current command. Commands from scripts have a placeholder sender, as in Redis.
 fn sender(w: &Worker) -> Sender {
     match &w.command.issuer.client {
-        Some(client) if !w.meter.in_script => Sender {
+        Some(client) if !w.command.context().in_script => Sender {
             addr: client.addr.clone(),
             name: client.names.lock().name.clone(),
         },
@@ -212,7 +216,7 @@ fn show(w: &Worker, ended: &CommandEnd<'_>) {
         return;
     }
     let source = match &w.command.issuer.client {
-        Some(client) if !w.meter.in_script => MonitorSource::Client(client),
+        Some(client) if !w.command.context().in_script => MonitorSource::Client(client),
         Some(_) | None => MonitorSource::Script,
     };
     let frame = ended.args.frame();

@@ -1,5 +1,6 @@
 //! A worker's cached view of the cluster.
 
+use crate::write_stop::WriteStops;
 use std::sync::Arc;
 
 use holdfast_cluster_state::state::{View, ViewReader};
@@ -44,12 +45,8 @@ impl Router {
     /// decision depended on which keys exist, the view has changed, writes are paused, or the lease has expired. The
     /// lease can expire during a long wait for the locks.
     #[inline]
-    pub fn needs_recheck(&self) -> bool {
-        self.open
-            || !self.reader.is_current()
-            || self.routing.is_sealed()
-            || self.routing.slot_pause.is_on()
-            || !self.holds_lease()
+    pub fn needs_recheck(&self, stops: &WriteStops) -> bool {
+        self.open || !self.reader.is_current() || stops.may_lose_writes() || !self.holds_lease()
     }
 
     /// Returns `true` if this node's lease is still valid or the node is a replica, which needs no lease. The role is

@@ -11,6 +11,7 @@ use super::route::{Redirect, is_settled};
 use super::{SlotRouting, endpoint};
 use crate::client::{Waiter, flag};
 use crate::locking::keys_of;
+use crate::write_stop::WriteStops;
 
 /// Returns the error for a blocked client if its keys have moved or are no longer served. Returns `None` if this node
 /// can still serve the client.
@@ -23,12 +24,11 @@ pub fn elsewhere(cluster: &SlotRouting, config: &Config, waiter: &Waiter) -> Opt
 /// Returns `true` if a blocked write command, such as BLPOP, must keep waiting because its slot is about to change
 /// owner. The new owner would miss a write that ran now. A periodic job retries the command later. The caller must have
 /// locked the key's shard.
-pub fn must_wait(cluster: &SlotRouting, waiter: &Waiter) -> bool {
+pub fn must_wait(cluster: &SlotRouting, stops: &WriteStops, waiter: &Waiter) -> bool {
     let Some(key) = waiter.first_key() else {
         return false;
     };
-    let is_handed_over = || cluster.is_sealed() || cluster.slot_pause.holds(key_slot(key));
-    let waits = waiter.entry.is(Flags::WRITE) && is_handed_over();
+    let waits = waiter.entry.is(Flags::WRITE) && stops.would_lose(key_slot(key));
     if waits {
         cluster.has_deferred_waiters.store(true, Ordering::Release);
     }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use sha1::{Digest, Sha1};
 
 use super::{Learned, key_use};
-use crate::memory::{MemoryCharge, size_class};
+use crate::memory::size_class;
 
 /// A SHA1.
 pub type Sha = [u8; 20];
@@ -108,7 +108,7 @@ struct CachedScripts {
     evictable: Vec<Arc<Script>>,
     /// The memory of the other scripts, in bytes.
     loaded_bytes: usize,
-    charge: MemoryCharge,
+
     /// Number of scripts evicted since the statistics were reset.
     evicted: u64,
 }
@@ -181,7 +181,7 @@ impl ScriptCache {
 }
 
 impl CachedScripts {
-    /// Evicts the least recently used scripts other than `kept` until the limits hold, and updates the charge.
+    /// Evicts the least recently used scripts other than `kept` until the limits hold.
     fn evict(&mut self, budget: usize, kept: &Sha) {
         let mut bytes = self.loaded_bytes + self.evictable.iter().map(|s| s.memory()).sum::<usize>();
         while bytes > budget || self.evictable.len() > MAX_EVAL_SCRIPTS {
@@ -195,7 +195,6 @@ impl CachedScripts {
             self.evicted += 1;
             bytes -= old.memory();
         }
-        self.charge.set(bytes as u64);
     }
 }
 

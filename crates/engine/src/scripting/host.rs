@@ -2,9 +2,10 @@
 //! for scripts. It then runs like any other command.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_base_memory::request::{self, Refused};
 use holdfast_cluster_transactions::{Mode, Target};
 use holdfast_commands::args::Args;
 use holdfast_commands::key_positions::needs_all_shards;
@@ -12,23 +13,21 @@ use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::{Called, Host, LogLevel, OUT_OF_MEMORY, ScriptFlags, Tick};
 use holdfast_storage::encoding::table::keys_equal;
-use holdfast_storage::keyspace::{Extender, HashedKey, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
 
 use super::budget::ScriptMemory;
-use super::busy::{RunningScript, ScriptKind};
+use super::busy::{RunningScript, ScriptKind, kill_command};
 use super::remote::RemoteCall;
-use crate::admission::slots;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
 use crate::client::flag;
 use crate::cold::command::read_values;
+use crate::execute::undo;
 use crate::execute::{self, Caller};
 use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
 use crate::routing::route::Redirect;
 use crate::session::Session;
 use crate::transactions::holds::{Turn, add_hold};
-use crate::transactions::tentative::{self, DataCommand};
-use crate::transactions::ticket::STILL_HELD;
-use crate::wait::Wait;
+use crate::worker::Source;
 use crate::worker::Worker;
 use crate::{acl, locking};
 
@@ -62,7 +61,6 @@ pub(super) struct ScriptRules<'a> {
     pub(super) declared: &'a ShardSet,
     /// The first few declared keys, so that a command on one of them need not hash it again.
     pub(super) first_keys: &'a [HashedKey<'a>],
-    pub(super) beyond: UndeclaredKeys<'a, 'a>,
     /// The value of `lua-memory-limit`, in bytes.
     pub(super) memory_limit: usize,
     /// The argument indices of the declared keys. `None` unless source analysis expects no other keys, and the script
@@ -70,31 +68,25 @@ pub(super) struct ScriptRules<'a> {
     pub proven_keys: Option<std::ops::Range<usize>>,
 }
 
-/// The action to take when a script uses a key outside its locked shards.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum UndeclaredKeys<'e, 'k> {
-    /// All shards are already locked.
-    Nothing,
-    /// Restart the script with all shards locked. If the script has already had side effects, lock the remaining shards
-    /// instead, using the `Extender` permit.
-    ///
-    /// The value is `None` if the script is read-only, or if source analysis expects no undeclared key.
-    StartOver(Option<&'e Extender<'k>>),
+/// Why a script was stopped. It is undone, and runs again from its start.
+#[derive(Debug)]
+pub(super) enum Restart {
+    /// It needs a shard that is not locked.
+    WithAllShards,
+    /// It needs a key that is held, promised, on disk or on another node.
+    After(Denial),
 }
 
 /// The observed behavior of a script run.
 #[derive(Debug, Default)]
 pub(super) struct ScriptEffects {
     /// True if the script published a message or wrote a log line.
-    pub(super) has_output: bool,
+    has_output: bool,
     /// True if the script used a key outside the shards of its declared keys.
     pub(super) used_undeclared_key: bool,
-    /// True if the script was aborted and must run again.
-    pub(super) must_restart: bool,
-    /// Set if the script was aborted and must run again after this wait.
-    pub(super) wait: Option<Wait>,
-    /// Set if the script was aborted because a key is held or on another node. Its writes must be undone.
-    pub(super) conflict: Option<Denial>,
+    pub(super) restart: Option<Restart>,
+    /// Set if the script was stopped for its memory, and keeps its writes.
+    pub(super) refusal: Option<Refused>,
     /// True if the script has locked all shards, and no key was held then.
     has_whole_node: bool,
     /// True if the script runs over several nodes, declares no flags, and needed no memory for its first write.
@@ -144,8 +136,11 @@ impl ScriptHost<'_, '_> {
                     self.restart_if_on_disk(entry, frame)?;
                 }
                 self.note_write(entry)?;
-                if self.w.command.is_tentative() {
-                    self.save_for_undo(entry, frame)?;
+                if self.w.command.is_tentative()
+                    && entry.is(Flags::WRITE)
+                    && needs_all_shards(entry.spec, &frame)
+                {
+                    self.give_up_undo()?;
                 }
                 let caller = Caller {
                     db: self.session.db,
@@ -186,11 +181,10 @@ impl ScriptHost<'_, '_> {
         let may_restart = !self.state.wrote && !self.seen.has_output && !self.state.in_exec;
         if may_restart
             && self.session.may_wait_for_disk()
-            && let Err(Denial::Wait(wait)) =
+            && let Err(denial @ Denial::Wait(_)) =
                 read_values(self.session, self.w, [(entry, frame)].into_iter(), self.locked)
         {
-            self.seen.wait = Some(wait);
-            return Err(Refusal::Stop);
+            return Err(self.restart(Restart::After(denial)));
         }
         Ok(())
     }
@@ -209,14 +203,19 @@ impl ScriptHost<'_, '_> {
             frame: Frame::to_owned(&frame),
             may_write: self.state.may_write,
             ignores_maxmemory: self.seen.ignores_maxmemory || self.state.flags.has(ScriptFlags::ALLOW_OOM),
+            has_read_time: self
+                .w
+                .command
+                .transaction
+                .as_ref()
+                .is_some_and(|own| own.frozen_time.is_some()),
         };
-        self.note_write(entry)?;
+        self.state.wrote |= entry.is(Flags::WRITE);
         match (entry.run, &self.session.remote) {
-            (Run::Data(_), Some(remote)) => self.w.reply.raw(&remote.call(call).ok_or(Refusal::Stop)?),
+            (_, Some(remote)) if matches!(entry.run, Run::Data(_)) || entry.is(Flags::PUBLISHES) => {
+                self.w.reply.raw(&remote.call(call).ok_or(Refusal::Stop)?);
+            }
             (Run::Server(handler), _) if entry.is(Flags::NO_SHARDS) && !entry.is(Flags::WRITE) => {
-                if entry.is(Flags::PUBLISHES) {
-                    self.logged_bytes += frame.iter().map(<[u8]>::len).sum::<usize>();
-                }
                 let locked = Some(&mut *self.locked);
                 self.session
                     .run_server(entry, handler, Args::new(&frame), self.w, locked);
@@ -239,33 +238,26 @@ impl ScriptHost<'_, '_> {
             .map_err(|denial| self.restart_after(denial))
     }
 
-    /// Stops a script that has met a held key or a key of another node, so that it runs again. Returns an error instead
-    /// if its writes cannot be undone.
+    /// Restarts a script that has met a held key or a key of another node.
     #[cold]
     fn restart_after(&mut self, denial: Denial) -> Refusal {
-        let is_conflict = matches!(&denial, Denial::Wait(_) | Denial::Redirect(_))
-            || matches!(&denial, Denial::Error(text) if text == STILL_HELD);
-        if !is_conflict {
+        if let Denial::Error(_) = denial {
             return denial.into();
         }
-        if self.state.in_exec || (self.state.wrote && !self.w.command.is_tentative()) {
-            self.session.drop_ticket();
-            return "ERR The script uses an undeclared key that is held or on another shard, and its writes cannot be undone. \
-                    Pass the names of all keys as KEYS."
-                .into();
-        }
-        self.seen.conflict = Some(denial);
-        Refusal::Stop
+        self.restart(Restart::After(denial))
     }
 
-    #[inline(never)]
-    fn save_for_undo(&mut self, entry: &'static CommandEntry, frame: Frame<'_>) -> Result<(), Refusal> {
-        if entry.is(Flags::WRITE) && needs_all_shards(entry.spec, &frame) {
-            return self.give_up_undo();
+    /// Stops the script, so that it runs again. Returns an error instead if its writes cannot be undone.
+    #[cold]
+    fn restart(&mut self, restart: Restart) -> Refusal {
+        if !self.state.can_restart(self.w) {
+            self.session.drop_ticket();
+            return "ERR The script uses a key that it did not declare, and its writes cannot be undone. Pass the names of all \
+                    keys as KEYS."
+                .into();
         }
-        let db = self.session.db;
-        tentative::save(self.w, self.locked, DataCommand { db, entry, frame }, &[]);
-        Ok(())
+        self.seen.restart = Some(restart);
+        Refusal::Stop
     }
 
     /// Prepares for a command that cannot be undone. No conflict may follow, so no key may be held or on another node.
@@ -276,7 +268,11 @@ impl ScriptHost<'_, '_> {
             return Err(self.restart_after(Redirect::CrossSlot.into()));
         }
         let transactions = &self.w.engine.transactions;
-        if !transactions.allows(Turn::Now(self.w.command.holder), &Target::Node, Mode::Exclusive) {
+        if !transactions.allows(
+            Turn::Now(self.w.command.context().holder),
+            &Target::Node,
+            Mode::Exclusive,
+        ) {
             let denial = self
                 .session
                 .wait_for_holds(|holds| add_hold(holds, None, Mode::Exclusive));
@@ -284,8 +280,9 @@ impl ScriptHost<'_, '_> {
         }
         self.seen.has_whole_node = true;
         if let Some(transaction) = &mut self.w.command.transaction {
-            transaction.rollback = None;
+            transaction.is_tentative = false;
         }
+        self.w.command.effects.keep_changes();
         Ok(())
     }
 
@@ -294,9 +291,12 @@ impl ScriptHost<'_, '_> {
     /// requested, the script is stopped before that write.
     fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
         if entry.may_be_logged() && self.pending_log_bytes() > self.rules.memory_limit {
-            return Err(Refusal::Error(format!(
-                "ERR the writes of this script are too large: {OUT_OF_MEMORY}"
-            )));
+            let error = format!("ERR the writes of this script are too large: {OUT_OF_MEMORY}");
+            self.w.command.fail_transaction(&format!(
+                "{error} (lua-memory-limit is {} bytes)",
+                self.rules.memory_limit
+            ));
+            return Err(Refusal::Error(error));
         }
         if !entry.is(Flags::WRITE) {
             return Ok(());
@@ -422,7 +422,7 @@ impl ScriptHost<'_, '_> {
         if self.locked.holds(shard) {
             return Ok(());
         }
-        self.take_all()
+        Err(self.restart(Restart::WithAllShards))
     }
 
     fn ensure_all_locked(&mut self) -> Result<(), Refusal> {
@@ -430,40 +430,36 @@ impl ScriptHost<'_, '_> {
         if self.locked.holds_all() {
             return Ok(());
         }
-        self.take_all()
+        Err(self.restart(Restart::WithAllShards))
     }
 
-    /// Locks all shards when a script needs more than the shards of its declared keys.
-    #[cold]
-    fn take_all(&mut self) -> Result<(), Refusal> {
-        let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
-            return Ok(());
-        };
-        // A script can be restarted if it has had no side effects yet. A read-only script is always restarted, so its
-        // Pub/Sub messages and log lines may appear twice.
-        if !self.state.wrote && (!self.seen.has_output || !self.state.may_write) {
-            self.seen.must_restart = true;
-            return Err(Refusal::Stop);
+    /// Registers the script as long-running, so that SCRIPT KILL finds it.
+    fn register(&mut self, is_unkillable: bool) -> Arc<RunningScript> {
+        let Self {
+            rules, w, running, ..
+        } = self;
+        Arc::clone(running.get_or_insert_with(|| {
+            let command = rules.command.iter().map(Box::from).collect();
+            w.engine
+                .scripts
+                .busy
+                .enter(rules.kind, rules.name.to_owned(), command, w.id, is_unkillable)
+        }))
+    }
+
+    /// A script over several nodes makes no server busy. It can be killed at any time, because it has committed nothing.
+    fn tick_remote(&mut self) -> Tick {
+        if self.register(false).is_killed() {
+            let command = kill_command(self.rules.kind);
+            self.w.command.fail_transaction(&format!(
+                "ERR Script killed by user with {command}. It has had no effect"
+            ));
+            return Tick::Stop;
         }
-        // A script that has deceived the source analysis has no permit. It cannot wait for one, because the holder of the
-        // permit may be waiting for this script's shards.
-        let keyspace = self.locked.keyspace();
-        holdfast_storage::keyspace::skip_stepping_aside();
-        let late_permit = extender
-            .is_none()
-            .then(|| keyspace.extend_permit_unless(&AtomicBool::new(true)))
-            .flatten();
-        let Some(extender) = extender.or(late_permit.as_ref()) else {
-            return Err(
-                "ERR The script uses a key that it did not declare. Pass the names of all keys as KEYS."
-                    .into(),
-            );
-        };
-        self.locked.extend_to_all(extender);
-        if !self.state.wrote {
-            slots::mark_admitted(self.w); // the script may have held no locks until now
+        match self.session.remote.as_ref().is_none_or(|remote| remote.is_over()) {
+            true => Tick::Stop,
+            false => Tick::Continue,
         }
-        Ok(())
     }
 
     #[cold]
@@ -491,9 +487,25 @@ impl Host for ScriptHost<'_, '_> {
         }
         if self.w.reply.take_truncated() {
             self.w.reply.clear();
-            self.error(&format!(
-                "ERR the reply is too large for a script: {OUT_OF_MEMORY}"
+            let error = format!("ERR the reply is too large for a script: {OUT_OF_MEMORY}");
+            self.w.command.fail_transaction(&format!(
+                "{error} (lua-memory-limit is {} bytes)",
+                self.rules.memory_limit
             ));
+            self.error(&error);
+        }
+        // The script must not catch such an error and continue.
+        if undo::failure(self.w).is_some() {
+            return Called::Stop;
+        }
+        // A script that cannot be undone must end too before it ends the process.
+        if self.state.wrote
+            && !self.w.command.effects.journal.is_on()
+            && self.w.source == Source::Clients
+            && let Err(refused) = request::check(0)
+        {
+            self.seen.refusal = Some(refused);
+            return Called::Stop;
         }
         Called::Reply(self.w.reply.as_bytes())
     }
@@ -518,32 +530,22 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn tick(&mut self) -> Tick {
-        if let Some(remote) = &self.session.remote {
-            return if remote.is_over() {
-                Tick::Stop
-            } else {
-                Tick::Continue
-            };
+        if self.session.remote.is_some() {
+            return self.tick_remote();
         }
         if let Some(keys) = self.rules.proven_keys.clone() {
             self.locked
                 .narrow(keys.map(|index| self.rules.command.arg(index)));
         }
         let engine = Arc::clone(&self.w.engine);
-        let (rules, row, wrote) = (&self.rules, self.w.id, self.state.wrote);
-        let running = self.running.get_or_insert_with(|| {
-            let command = rules.command.iter().map(Box::from).collect();
-            engine
-                .scripts
-                .busy
-                .enter(rules.kind, rules.name.to_owned(), command, row, wrote)
-        });
+        let wrote = self.state.wrote;
+        let running = self.register(wrote);
         if running.is_killed() && !wrote {
             tracing::info!("Lua script killed by user with SCRIPT KILL.");
             return Tick::Stop;
         }
         let threshold = engine.config.busy_reply_threshold();
-        engine.scripts.busy.note_slow(running, threshold);
+        engine.scripts.busy.note_slow(&running, threshold);
         let has_had_time = || {
             engine
                 .shutdown_elapsed()
@@ -565,7 +567,13 @@ impl Host for ScriptHost<'_, '_> {
         // it if it has written data and the AOF is on. In that case, the watchdog ends the process without saving.
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
-            tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
+            match self.w.command.effects.journal.is_on() {
+                true => tracing::warn!("Stopping a script for shutdown. Its writes are undone."),
+                false => tracing::warn!("Stopping a script for shutdown. Its writes so far are kept."),
+            }
+            self.w
+                .command
+                .fail_transaction("ERR the script was stopped for a shutdown");
             return Tick::Stop;
         }
         Tick::Continue

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use holdfast_base_memory::data::DataBytes;
 use holdfast_scripting::ScriptFlags;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -32,6 +33,8 @@ pub struct Library {
     pub code: Vec<u8>,
     /// The functions, in registration order.
     pub functions: Vec<Arc<Function>>,
+    /// The source is saved, so it counts as data.
+    pub(super) _counted: DataBytes,
 }
 
 /// A snapshot of all libraries.

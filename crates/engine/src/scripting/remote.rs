@@ -6,17 +6,19 @@
 use std::fmt::Debug;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::ctx::Port;
 use holdfast_resp::{Frame, OwnedFrame, Proto};
 use holdfast_storage::keyspace::ShardSet;
 
+use crate::execute::undo;
 use crate::execute::{Change, ChangeKind};
 use crate::registry::{CommandEntry, Run};
 use crate::rows::RowOwner;
 use crate::session::Session;
 use crate::transactions::tentative;
-use crate::worker::{DeferredAction, Worker};
+use crate::worker::Worker;
 
-/// A data command that a script has called.
+/// A data command that a script has called, or one that publishes a message.
 #[derive(Debug)]
 pub struct RemoteCall {
     /// The selected database.
@@ -31,6 +33,8 @@ pub struct RemoteCall {
     pub may_write: bool,
     /// True if the command runs even when memory is full.
     pub ignores_maxmemory: bool,
+    /// True if the script has called TIME.
+    pub has_read_time: bool,
 }
 
 /// The transaction in which a script runs. The `forwarding` crate implements this trait.
@@ -43,18 +47,19 @@ pub trait RemoteKeys: Debug + Send + Sync {
 }
 
 impl Session {
-    /// Runs a command such as EVAL on the calling thread, which must be able to block. Returns its reply, and the actions
-    /// that publish its messages after the commit. The session must come from [`Session::stand_in`].
+    /// Runs a command such as EVAL on the calling thread, which must be able to block. Returns its reply. The
+    /// session must come from [`Session::stand_in`].
+    ///
+    /// # Errors
+    /// Returns an error reply if the script has failed as it would not in Redis. Its writes must then not commit.
     pub fn run_remote_script(
         &mut self,
         entry: &'static CommandEntry,
         frame: Frame<'_>,
         keys: Box<dyn RemoteKeys>,
-    ) -> (Vec<u8>, Vec<DeferredAction>) {
+    ) -> Result<Vec<u8>, String> {
         let engine = self.engine.clone();
         let w = &mut Worker::new(engine.clone(), engine.rows.of(RowOwner::Shared));
-        // The owners of the keys check their own memory.
-        (w.settings.limits.cluster, w.settings.maxmemory) = (false, 0);
         w.reply.set_proto(self.proto);
         w.reply.library_style = self.library_style;
         w.serve(&self.client);
@@ -63,13 +68,16 @@ impl Session {
         let change = Change::begin(w, ChangeKind::Transaction);
         tentative::begin(w);
         if let Run::Server(handler) = entry.run {
-            self.run_server(entry, handler, Args::new(&frame), w, Some(&mut locked));
+            let run =
+                |w: &mut Worker| self.run_server(entry, handler, Args::new(&frame), w, Some(&mut locked));
+            w.with_context(|context| context.port = Port::STANDALONE, run);
         }
-        let transaction = w.command.transaction.take().unwrap_or_default();
+        let failure = undo::failure(w).map(str::to_owned);
+        w.command.transaction = None;
         change.commit(w, &mut locked);
         self.remote = None;
         let reply = w.reply.take();
         w.publish();
-        (reply, transaction.after_logging)
+        failure.map_or(Ok(reply), Err)
     }
 }

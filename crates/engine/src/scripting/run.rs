@@ -7,22 +7,18 @@
 //!   locked. A script can deceive the analysis, so `host` still checks each key.
 //! - `unknown`: all shards are locked. After the run, the state becomes `declared` if the script used only its declared
 //!   keys, and `undeclared` otherwise.
-//! - `declared`: only the shards of the declared keys are locked. The script runs concurrently with commands and
-//!   `certain` scripts. If it may write, it needs the `Extender`, which only one script can hold at a time.
+//! - `declared`: only the shards of the declared keys are locked.
 //! - `undeclared`: all shards are locked.
 //!
-//! A `declared` script may still touch another shard. If it has not written yet, it is aborted, marked `undeclared`,
-//! and rerun with all shards locked. If it has written, it locks the remaining shards (`Locked::extend_to_all`) and
-//! continues.
-//!
-//! In a cluster, a script that is not `certain` may meet a key that is held or on another node. It is then undone, and
-//! waits or runs again as a transaction over nodes (ADR 0076).
+//! A script that needs another shard is undone, marked `undeclared`, and restarted. So is one that meets a key that is held
+//! or on another node. It then waits, or runs again as a transaction over nodes (ADR 0076).
 //!
 //! A script that has written is never killed, except at shutdown.
 
 use std::sync::Arc;
 
-use holdfast_resp::Frame;
+use holdfast_base_memory::data::DataBytes;
+use holdfast_resp::{Frame, Reply};
 use holdfast_scripting::{
     Arguments, Host, LibraryLoadError, OUT_OF_MEMORY, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm,
     library_header,
@@ -33,15 +29,17 @@ use smallvec::SmallVec;
 use super::Learned;
 use super::budget::{self, ScriptMemory};
 use super::busy::ScriptKind;
-use super::host::{LoadingHost, ScriptEffects, ScriptHost, ScriptRules, UndeclaredKeys};
+use super::host::{LoadingHost, Restart, ScriptEffects, ScriptHost, ScriptRules};
 use super::libraries::{Function, Library};
 use super::local::Local;
 use crate::Engine;
 use crate::admission::slots;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
+use crate::execute::undo;
 use crate::execute::{Change, ChangeKind};
 use crate::session::{Flow, ServerError, ServerRequest, ServerResult};
 use crate::transactions::tentative;
+use crate::worker::Source;
 
 /// A script or function to run.
 pub struct ScriptJob<'j> {
@@ -112,35 +110,170 @@ pub fn run(
         slot: keys.first().map(|key| key.hash.slot),
         is_key_cleared: false,
     };
-    let refused = |denial: Denial| ServerError(denial.into_text());
     let requester = Requester::Script(call.session, &mut state);
     admit(Moment::BeforeLock, requester, call.w, call.entry, &job.command).map_err(refused)?;
-    let initial_state = state;
-    let limit = budget::limit(&engine);
-    let Local { vm, reply, .. } = local;
-    let prepare = || vm.arguments(job.keys(), job.argv());
+    let mut run = ScriptRun {
+        job,
+        invoke,
+        vm: &local.vm,
+        reply: &mut local.reply,
+        first_keys: &keys,
+        declared: &declared,
+        state,
+        limit: budget::limit(&engine),
+    };
+    let outcome = match call.locked.take() {
+        Some(locked) => {
+            let outcome = run.in_transaction(call, locked);
+            call.locked = Some(locked);
+            outcome
+        }
+        None => loop {
+            match run.with_own_locks(call, &engine)? {
+                Some(outcome) => break outcome,
+                None => run.vm.collect_large_garbage(),
+            }
+        },
+    };
+    let answered = match outcome {
+        Outcome::Returned(result) => answer(call, run.vm, job, result, run.limit),
+        Outcome::Answered(answered) => answered,
+    };
+    engine.scripts.busy.end_silent(call.w.id);
+    answered
+}
 
-    let mut once = |call: &mut ServerRequest<'_, '_>,
-                    arguments: Result<Arguments, ScriptError>,
-                    locked: &mut Locked<'_>,
-                    beyond: UndeclaredKeys<'_, '_>| {
-        let db = call.session.db;
+/// What all attempts to run one script share.
+struct ScriptRun<'a> {
+    job: &'a ScriptJob<'a>,
+    invoke: Invoke<'a>,
+    vm: &'a Vm,
+    /// The buffer for the replies to the script's commands.
+    reply: &'a mut Reply,
+    first_keys: &'a [HashedKey<'a>],
+    declared: &'a ShardSet,
+    /// The state at the start of each attempt.
+    state: ScriptState,
+    /// The value of `lua-memory-limit`, in bytes.
+    limit: usize,
+}
+
+impl ScriptRun<'_> {
+    /// Runs the script with the locks of an EXEC or of a transaction over nodes.
+    fn in_transaction(&mut self, call: &mut ServerRequest<'_, '_>, locked: &mut Locked<'_>) -> Outcome {
+        let (result, seen, _) = self.attempt(call, self.arguments(), locked);
+        if (result.is_ok() || seen.used_undeclared_key) && call.session.remote.is_none() {
+            self.job.learned.note(!seen.used_undeclared_key);
+        }
+        match (seen.restart, &mut call.w.command.transaction) {
+            (Some(_), Some(transaction)) => {
+                transaction.has_conflict = true;
+                Outcome::Answered(Ok(Flow::Continue))
+            }
+            _ => Outcome::Returned(result),
+        }
+    }
+
+    /// Locks the shards, and runs the script once. Returns `None` if it must run again at once.
+    fn with_own_locks(
+        &mut self,
+        call: &mut ServerRequest<'_, '_>,
+        engine: &Engine,
+    ) -> Result<Option<Outcome>, ServerError> {
+        let (job, arguments, busy) = (self.job, self.arguments(), &engine.scripts.busy);
+        // Only a client's script has a journal, without which it could not restart.
+        let locks_all = !job.learned.is_declared() || call.w.source != Source::Clients;
+        let shards = if locks_all { &ShardSet::All } else { self.declared };
+        let Some(mut locked) = engine.keyspace.lock_unless(shards, &busy.flag) else {
+            return Err(ServerError::new(busy.text_now()));
+        };
+        let requester = Requester::Script(call.session, &mut self.state);
+        if let Err(denial) = admit(
+            Moment::Locked(&locked),
+            requester,
+            call.w,
+            call.entry,
+            &job.command,
+        ) {
+            return Ok(Some(wait_or_fail(call, denial)));
+        }
+        slots::mark_admitted(call.w);
+        // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen until the
+        // script ends.
+        call.w.read_clocks();
+        let change = Change::begin(call.w, ChangeKind::Transaction);
+        let is_predictable = job.learned.is_certain();
+        if call.w.router.is_some() && !is_predictable && may_meet_conflict(call) {
+            tentative::begin(call.w);
+        } else if self.state.may_write || (!locks_all && !is_predictable) {
+            undo::begin(call.w);
+        }
+        let (result, seen, mut wrote) = self.attempt(call, arguments, &mut locked);
+        if seen.used_undeclared_key || (result.is_ok() && job.learned.is_unknown()) {
+            job.learned.note(!seen.used_undeclared_key);
+        }
+        if let Some(restart) = seen.restart {
+            if call.w.command.is_tentative() {
+                tentative::undo(call.w, &mut locked);
+            } else if call.w.command.effects.journal.is_on() {
+                undo::undo(call.w, &mut locked);
+            }
+            change.commit(call.w, &mut locked);
+            return Ok(match restart {
+                Restart::WithAllShards => None,
+                Restart::After(denial) => Some(wait_or_fail(call, denial)),
+            });
+        }
+        if result.is_err() && undo::failure(call.w).is_some() {
+            undo::undo(call.w, &mut locked);
+            wrote = false;
+        }
+        // A receipt is logged with the writes, and contains the reply. Other replies are written without the locks.
+        let outcome = match wrote && call.w.command.issuer.receipt.is_some() {
+            true => Outcome::Answered(answer_now(call, self.vm, job, result, self.limit)),
+            false => Outcome::Returned(result),
+        };
+        change.commit(call.w, &mut locked);
+        if wrote || !self.first_keys.is_empty() {
+            admit(
+                Moment::Done { wrote },
+                Requester::Any,
+                call.w,
+                call.entry,
+                &job.command,
+            )
+            .map_err(refused)?;
+        }
+        Ok(Some(outcome))
+    }
+
+    fn arguments(&self) -> Result<Arguments, ScriptError> {
+        self.vm.arguments(self.job.keys(), self.job.argv())
+    }
+
+    /// Calls the script. Returns its result, what it has done, and whether it has written.
+    fn attempt(
+        &mut self,
+        call: &mut ServerRequest<'_, '_>,
+        arguments: Result<Arguments, ScriptError>,
+        locked: &mut Locked<'_>,
+    ) -> (Result<ScriptReturn, ScriptError>, ScriptEffects, bool) {
+        let (job, limit, db) = (self.job, self.limit, call.session.db);
         call.session.login.pin(true);
         let mut host = ScriptHost {
             rules: ScriptRules {
                 kind: job.kind,
                 name: job.name,
                 command: job.command,
-                declared: &declared,
-                first_keys: &keys,
-                beyond,
+                declared: self.declared,
+                first_keys: self.first_keys,
                 memory_limit: limit,
-                proven_keys: (job.learned.is_certain() && !initial_state.in_exec)
+                proven_keys: (job.learned.is_certain() && !self.state.in_exec)
                     .then_some(FIRST_KEY..FIRST_KEY + job.keys),
             },
             state: ScriptState {
                 is_restricted: !call.session.is_unrestricted(),
-                ..initial_state
+                ..self.state
             },
             session: call.session,
             w: call.w,
@@ -152,11 +285,23 @@ pub fn run(
             first_logged: None,
             logged_bytes: 0,
         };
-        reply.set_limit(limit);
-        reply.library_style = host.w.reply.library_style;
-        std::mem::swap(&mut host.w.reply, reply);
-        let result = arguments.and_then(|arguments| invoke(vm, arguments, &mut host, limit));
-        std::mem::swap(&mut host.w.reply, reply);
+        self.reply.set_limit(limit);
+        self.reply.library_style = host.w.reply.library_style;
+        std::mem::swap(&mut host.w.reply, self.reply);
+        let mut result = arguments.and_then(|arguments| (self.invoke)(self.vm, arguments, &mut host, limit));
+        std::mem::swap(&mut host.w.reply, self.reply);
+        if let Err(error) = &mut result {
+            if error.text.ends_with(OUT_OF_MEMORY.as_bytes()) {
+                let text = String::from_utf8_lossy(&error.text);
+                host.w
+                    .command
+                    .fail_transaction(&format!("{text} (lua-memory-limit is {limit} bytes)"));
+            } else if let Some(failure) = undo::failure(host.w) {
+                error.text = failure.into();
+            } else if let Some(refused) = host.seen.refusal {
+                error.text = format!("{refused}. The writes of the script so far are kept.").into();
+            }
+        }
         let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
         drop(host);
         call.w.command.unlogged = false;
@@ -164,112 +309,16 @@ pub fn run(
         call.session.login.pin(false);
         call.session.select(db);
         (result, seen, wrote)
-    };
-    let outcome = match call.locked.take() {
-        Some(locked) => {
-            let (result, seen, _) = once(call, prepare(), locked, UndeclaredKeys::Nothing);
-            if (result.is_ok() || seen.used_undeclared_key) && call.session.remote.is_none() {
-                job.learned.note(!seen.used_undeclared_key);
-            }
-            call.locked = Some(locked);
-            Outcome::Returned(result)
-        }
-        None => loop {
-            let arguments = prepare();
-            let few = job.learned.is_declared();
-            let set = if few { &declared } else { &ShardSet::All };
-            let busy = &engine.scripts.busy;
-            // A script may write and then use an undeclared key. It is too late to restart the script at that point, so
-            // it must lock more shards while it runs. That requires the `Extender` permit. Acquire the permit now,
-            // because a thread must not wait for it while holding a shard lock.
-            let mut extender = None;
-            if few && state.may_write && !job.learned.is_certain() {
-                extender = engine.keyspace.extend_permit_unless(&busy.flag);
-                if extender.is_none() {
-                    return Err(ServerError::new(busy.text_now()));
-                }
-            }
-            let Some(mut locked) = engine.keyspace.lock_unless(set, &busy.flag) else {
-                return Err(ServerError::new(busy.text_now()));
-            };
-            let beyond = match few {
-                true => UndeclaredKeys::StartOver(extender.as_ref()),
-                false => UndeclaredKeys::Nothing,
-            };
-            let requester = Requester::Script(call.session, &mut state);
-            match admit(
-                Moment::Locked(&locked),
-                requester,
-                call.w,
-                call.entry,
-                &job.command,
-            ) {
-                Ok(()) => {}
-                Err(denial) => {
-                    return call
-                        .session
-                        .wait_after(&denial)
-                        .map(Flow::Wait)
-                        .ok_or_else(|| refused(denial));
-                }
-            }
-            slots::mark_admitted(call.w);
-            // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen
-            // until the script ends.
-            call.w.read_clocks();
-            let change = Change::begin(call.w, ChangeKind::Transaction);
-            if call.w.router.is_some() && !job.learned.is_certain() && may_meet_conflict(call) {
-                tentative::begin(call.w);
-            }
-            let (result, mut seen, wrote) = once(call, arguments, &mut locked, beyond);
-            if let Some(denial) = seen.conflict.take() {
-                tentative::undo(call.w, &mut locked);
-                change.commit(call.w, &mut locked);
-                if seen.used_undeclared_key {
-                    job.learned.note(false);
-                }
-                let wait = call.session.wait_after(&denial);
-                break Outcome::Answered(wait.map(Flow::Wait).ok_or_else(|| refused(denial)));
-            }
-            let has_succeeded = result.is_ok();
-            // A receipt is logged with the writes, and contains the reply. Other replies are written without the locks.
-            let outcome = match wrote && call.w.command.issuer.receipt.is_some() {
-                true => Outcome::Answered(answer_now(call, vm, job, result, limit)),
-                false => Outcome::Returned(result),
-            };
-            change.commit(call.w, &mut locked);
-            let has_keys = wrote || !keys.is_empty();
-            let confirmed = match has_keys {
-                true => admit(
-                    Moment::Done { wrote },
-                    Requester::Any,
-                    call.w,
-                    call.entry,
-                    &job.command,
-                ),
-                false => Ok(()),
-            };
-            drop(locked);
-            if seen.used_undeclared_key || job.learned.is_unknown() && has_succeeded {
-                job.learned.note(!seen.used_undeclared_key);
-            }
-            confirmed.map_err(refused)?;
-            if let Some(wait) = seen.wait {
-                break Outcome::Answered(Ok(Flow::Wait(wait)));
-            }
-            if !seen.must_restart {
-                break outcome;
-            }
-            drop(outcome);
-            vm.collect_large_garbage();
-        },
-    };
-    let answered = match outcome {
-        Outcome::Returned(result) => answer(call, vm, job, result, limit),
-        Outcome::Answered(answered) => answered,
-    };
-    engine.scripts.busy.end_silent(call.w.id);
-    answered
+    }
+}
+
+fn wait_or_fail(call: &mut ServerRequest<'_, '_>, denial: Denial) -> Outcome {
+    let wait = call.session.wait_after(&denial);
+    Outcome::Answered(wait.map(Flow::Wait).ok_or_else(|| refused(denial)))
+}
+
+fn refused(denial: Denial) -> ServerError {
+    ServerError(denial.into_text())
 }
 
 /// Returns `true` if a script with undeclared keys may meet one that is held or on another node.
@@ -418,6 +467,7 @@ fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Lib
     Ok(Library {
         name,
         code: code.to_vec(),
+        _counted: DataBytes::new(code.len()),
         functions: registered.into_iter().map(function).collect(),
     })
 }

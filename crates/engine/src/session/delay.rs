@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Context;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_base_notify::{Notifier, Subscription};
 use holdfast_cluster_transactions::Holds;
@@ -67,12 +67,11 @@ impl Session {
         w.reply.library_style = self.library_style;
         let owned = self.delayed.as_ref().and_then(|delayed| delayed.frame.clone());
         let ticket = self.delayed.as_ref().and_then(|delayed| delayed.ticket.as_ref());
-        w.command.holder = ticket.and_then(Ticket::holder);
+        let holder = ticket.and_then(Ticket::holder);
         let flow = match owned.as_ref().and_then(|owned| owned.frame()) {
-            Some(frame) => self.execute(frame, w),
+            Some(frame) => w.with_context(|context| context.holder = holder, |w| self.execute(frame, w)),
             None => Flow::Continue,
         };
-        w.command.holder = None;
         let ended_flags = match flow {
             Flow::Wait(_) => return flow,
             Flow::Blocked(_) => flag::WAITING,
@@ -87,12 +86,22 @@ impl Session {
     /// Queues the running command for the holds that `add` adds. Returns how it waits, or its error.
     #[cold]
     pub(crate) fn wait_for_holds(&mut self, add: impl FnOnce(&mut Holds)) -> Denial {
+        self.block_for_holds(|| Duration::ZERO, add)
+    }
+
+    /// Like [`Self::wait_for_holds`], for a command that may block for the time that `own_timeout` returns.
+    #[cold]
+    pub(crate) fn block_for_holds(
+        &mut self,
+        own_timeout: impl FnOnce() -> Duration,
+        add: impl FnOnce(&mut Holds),
+    ) -> Denial {
         let ticket = self
             .delayed
             .get_or_insert_default()
             .ticket
             .get_or_insert_default();
-        ticket.wait(&self.engine, add)
+        ticket.wait(&self.engine, own_timeout, add)
     }
 
     /// Gives up the ticket of a command that ends without waiting for it.

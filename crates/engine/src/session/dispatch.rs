@@ -10,6 +10,7 @@ use crate::admission::{Denial, Moment, Requester, admit, slots};
 use crate::observe::runs_script;
 use crate::registry::{CommandEntry, LookupError, Registry};
 use crate::routing::route;
+use crate::transactions::STILL_HELD;
 use crate::wait::{Wait, WaitReason};
 use crate::worker::Worker;
 
@@ -90,6 +91,7 @@ impl Session {
     pub(super) fn deny(&mut self, entry: &CommandEntry, denial: Denial, w: &mut Worker) -> Flow {
         match denial {
             Denial::Error(text) => self.refuse(entry, w, &text),
+            Denial::StillHeld => self.refuse(entry, w, STILL_HELD),
             Denial::Redirect(redirect) => self.redirect(entry, w, &redirect),
             Denial::Wait(wait) => Flow::Wait(wait),
         }

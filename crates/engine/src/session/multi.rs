@@ -4,6 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_base_memory::request;
 use holdfast_commands::spec::LogRole;
 use holdfast_resp::{Frame, OwnedFrame, parse_i64};
 
@@ -46,6 +47,13 @@ impl Session {
             multi.memory += crate::memory::size_class(frame.memory());
             if multi.memory > w.settings.decode_limits.max_query_buffer && self.importing.is_none() {
                 return self.reject(w, "ERR the transaction's queue exceeds client-query-buffer-limit");
+            }
+            // A short HIMPORT SET grows by its fieldset.
+            if let Err(refused) = request::check(0)
+                && self.importing.is_none()
+            {
+                multi.queue = Vec::new();
+                return self.reject(w, refused.to_string());
             }
             multi.queue.push((entry, frame));
             self.client

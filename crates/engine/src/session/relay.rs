@@ -73,6 +73,8 @@ pub struct RelayStatus {
     pub holds_mail: bool,
     /// True if a command that waits for [`WaitReason::Relay`] has to keep waiting.
     pub is_stalled: bool,
+    /// True if the oldest request is blocked on keys, so it may never end.
+    pub is_blocked: bool,
 }
 
 /// Why this node did not run a command of the standalone port.
@@ -197,7 +199,7 @@ impl Session {
     pub fn wait_after(&mut self, denial: &Denial) -> Option<Wait> {
         match denial {
             Denial::Redirect(redirect) => self.leave_to_relay(redirect),
-            Denial::Error(_) | Denial::Wait(_) => None,
+            Denial::Error(_) | Denial::StillHeld | Denial::Wait(_) => None,
         }
         .or_else(|| denial.wait(&self.engine))
     }

@@ -18,6 +18,7 @@ use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
 use crate::execute::record::{self, CommandEnd};
+use crate::execute::undo;
 use crate::execute::{self, Caller, Suspension};
 use crate::locking::{self, LockFailure};
 use crate::observe;
@@ -188,9 +189,10 @@ impl Session {
             return None;
         }
         let (mark, begin, errors) = (w.reply.mark(), w.reply.len(), w.errors);
-        w.command.imports_slots = true;
-        let flow = self.check_and_run_imported(plan, w);
-        w.command.imports_slots = false;
+        let flow = w.with_context(
+            |context| context.imports_slots = true,
+            |w| self.check_and_run_imported(plan, w),
+        );
         self.note_seen(w);
         if w.errors != errors
             && let Some(importing) = &mut self.importing
@@ -412,20 +414,32 @@ impl Session {
             failed: false,
         };
         record::feed_monitors_early(w, &ended);
-        let in_script = w.meter.in_script;
-        w.meter.in_script |= observe::runs_script(entry);
+        let (is_nested, was_truncated) = (locked.is_some(), w.reply.is_truncated());
+        if is_nested {
+            undo::before_server_command(w, entry);
+        }
         let commands = self.runner.clone();
-        let request = ServerRequest {
-            session: self,
-            w,
-            entry,
-            locked,
+        let run = |w: &mut Worker| {
+            let request = ServerRequest {
+                session: self,
+                w,
+                entry,
+                locked,
+            };
+            match commands {
+                Some(commands) => commands.run(handler, request, args),
+                None => Err(ServerError::new("ERR the server is shutting down")),
+            }
         };
-        let result = match commands {
-            Some(commands) => commands.run(handler, request, args),
-            None => Err(ServerError::new("ERR the server is shutting down")),
-        };
-        w.meter.in_script = in_script;
+        let mut result = w.with_context(|context| context.in_script |= observe::runs_script(entry), run);
+        if let Some(refused) = w.reply.refusal()
+            && !is_nested
+            && !was_truncated
+            && !w.command.has_written
+        {
+            w.reply.abandon(mark);
+            result = Err(ServerError::new(refused));
+        }
         let flow = match result {
             Ok(flow @ Flow::Wait(_)) => {
                 // The command will be retried. Skip this attempt, so that statistics and MONITOR show only the last.

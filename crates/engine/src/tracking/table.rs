@@ -112,6 +112,20 @@ impl TrackingTable {
         }
     }
 
+    /// Removes the keys for which `is_selected` returns `true`, and passes each with its readers to `notify`.
+    pub fn forget_where(&self, is_selected: impl Fn(&[u8]) -> bool, notify: impl Fn(&[u8], &[u64])) {
+        for part in &self.parts {
+            part.0.lock().retain(|key, ids| {
+                if !is_selected(key) {
+                    return true;
+                }
+                self.removed(key, ids);
+                notify(key, ids);
+                false
+            });
+        }
+    }
+
     /// Removes an arbitrary key, and passes the key and its readers to `notify`. The partition stays locked during that
     /// call (see [`Self::forget`]).
     pub fn evict_any(&self, notify: impl FnOnce(&[u8], &[u64])) {

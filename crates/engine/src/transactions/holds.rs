@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use holdfast_cluster_transactions::{HoldTable, Holds, Mode, Shards, Target, TransactionId};
-use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
-use holdfast_commands::spec::{Flags, KeyFlags};
+use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::spec::Flags;
+use holdfast_commands::split::used_keys;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::Keyspace;
 use holdfast_storage::slot::key_slot;
@@ -29,6 +30,8 @@ pub(super) struct HoldTables {
     tables: Box<[(Mutex<HoldTable>, AtomicBool)]>,
     /// Number of tables that have claims.
     in_use: AtomicUsize,
+    /// Set when a table may have lost a claim.
+    has_changed: AtomicBool,
 }
 
 /// The protocol's access to the tables and the cluster view.
@@ -51,6 +54,7 @@ impl Default for HoldTables {
         Self {
             tables: (0..Keyspace::SHARDS).map(|_| Default::default()).collect(),
             in_use: AtomicUsize::new(0),
+            has_changed: AtomicBool::new(false),
         }
     }
 }
@@ -68,6 +72,7 @@ impl HoldTables {
     }
 
     pub(super) fn visit(&self, target: &Target, mut visit: impl FnMut(&mut HoldTable)) {
+        self.has_changed.store(true, Ordering::SeqCst);
         for (table, is_in_use) in self.of(target) {
             let mut table = table.lock();
             visit(&mut table);
@@ -101,8 +106,13 @@ impl Transactions {
         self.is_used() && (self.tables.in_use.load(Ordering::SeqCst) > 0 || self.is_restoring())
     }
 
-    /// Returns `true` if a key must not expire, be evicted or migrate. Its shard must be locked.
-    pub fn is_held(&self, key: &[u8]) -> bool {
+    /// Returns `true` if a hold may have ended since the previous call.
+    pub fn has_released(&self) -> bool {
+        self.tables.has_changed.swap(false, Ordering::SeqCst)
+    }
+
+    /// See [`crate::execute::Removable::check`].
+    pub(crate) fn is_held(&self, key: &[u8]) -> bool {
         self.has_holds() && (self.is_restoring() || !self.allows_key(Turn::Now(None), key, Mode::Exclusive))
     }
 
@@ -150,37 +160,31 @@ pub fn add_hold(holds: &mut Holds, key: Option<&[u8]>, mode: Mode) {
     *held = mode.max(*held);
 }
 
+/// Returns the hold that a command needs on a key. A write needs even its sources exclusively, because it removes those that
+/// have expired.
+pub fn hold_mode(entry: &CommandEntry, may_change: bool) -> Mode {
+    match may_change || entry.is(Flags::WRITE) {
+        true => Mode::Exclusive,
+        false => Mode::Shared,
+    }
+}
+
 /// Adds the holds that a command needs.
 pub(crate) fn add_holds_of(holds: &mut Holds, entry: &CommandEntry, frame: &Frame<'_>) {
     each_use(entry, frame, |key, mode| add_hold(holds, key, mode));
 }
 
 /// Calls `visit` for each key of a command, and with `None` if it needs the whole node. Commands that only list or count
-/// keys need nothing, because they are not ordered with transactions. A write needs even its sources exclusively, because
-/// it removes those that have expired.
+/// keys need nothing, because they are not ordered with transactions.
 fn each_use(entry: &CommandEntry, frame: &Frame<'_>, mut visit: impl FnMut(Option<&[u8]>, Mode)) {
     if entry.uses_all_keys() && entry.is(Flags::WRITE) {
         visit(None, Mode::Exclusive);
     } else if uses_links(entry, frame) || (!entry.uses_all_keys() && needs_all_shards(entry.spec, frame)) {
         // The command uses keys that it does not name.
-        visit(
-            None,
-            if entry.is(Flags::WRITE) {
-                Mode::Exclusive
-            } else {
-                Mode::Shared
-            },
-        );
+        visit(None, hold_mode(entry, false));
     }
-    let mut keys = KeyRefs::new();
-    let _reported_by_the_handler = find_keys(entry.spec, frame, &mut keys);
-    for key in keys.iter().filter(|key| !key.flags.has(KeyFlags::NOT_KEY)) {
-        let mode = if entry.is(Flags::WRITE) || !key.flags.has(KeyFlags::RO) {
-            Mode::Exclusive
-        } else {
-            Mode::Shared
-        };
-        visit(Some(frame.arg(key.index as usize)), mode);
+    for key in used_keys(entry.spec, frame, 0, 0) {
+        visit(Some(key.name), hold_mode(entry, key.may_change));
     }
 }
 

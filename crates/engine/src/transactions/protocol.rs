@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_base_threads::control;
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_transactions::{
     Action, Failure, GroupId, HoldTable, Limits, Message, Primary, Replies, Target, Term, TransactionId, Work,
@@ -51,7 +50,7 @@ pub struct Request {
 
 /// Refuses new holds on some slots, and on the whole node, until it is dropped or this node's role changes.
 #[derive(Debug)]
-pub struct Drain {
+pub(crate) struct Drain {
     engine: Arc<Engine>,
     number: u64,
     tenure: Tenure,
@@ -230,7 +229,7 @@ impl Drop for Request {
 
 impl Drain {
     /// Begins to refuse new holds. Returns `None` if this node is not a primary, or has only just become one.
-    pub fn begin(engine: &Arc<Engine>, slots: &SlotSet) -> Option<Self> {
+    pub(crate) fn begin(engine: &Arc<Engine>, slots: &SlotSet) -> Option<Self> {
         let (number, (sender, drained)) = (rand::random(), oneshot::channel());
         let mut guard = engine.transactions.protocol.lock();
         let protocol = guard.as_mut().filter(|p| Some(p.tenure) == engine.tenure())?;
@@ -247,20 +246,14 @@ impl Drain {
         })
     }
 
-    /// Begins a drain, and blocks until it has ended. Returns `None` if that takes longer than `timeout`.
-    pub fn blocking(engine: &Arc<Engine>, slots: &SlotSet, timeout: Duration) -> Option<Self> {
-        let mut drain = Self::begin(engine, slots)?;
-        control::block_on_until(Some(Instant::now() + timeout), drain.wait())?.then_some(drain)
-    }
-
     /// Returns `false` if this node's role has changed since the drain began.
-    pub fn is_in_force(&self) -> bool {
+    pub(crate) fn is_in_force(&self) -> bool {
         self.engine.tenure() == Some(self.tenure)
     }
 
     /// Waits until the slots have no holds, and no failover can restore one. Returns `false` if the term ends first.
     /// Call this only once.
-    pub async fn wait(&mut self) -> bool {
+    pub(crate) async fn wait(&mut self) -> bool {
         (&mut self.drained).await.is_ok()
     }
 }

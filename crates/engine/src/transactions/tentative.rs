@@ -3,22 +3,26 @@
 //!
 //! Must not know: holds, which commands belong to a transaction.
 
+use holdfast_base_memory::data::Provisional;
 use holdfast_cluster_transactions::Record;
 use holdfast_commands::args::Args;
-use holdfast_commands::ctx::{CmdResult, Ctx, KeyWait, Outcome, Propagation};
+use holdfast_commands::cost;
+use holdfast_commands::ctx::Port;
+use holdfast_commands::ctx::{CmdResult, KeyWait, Outcome, Propagation};
 use holdfast_commands::error::CmdError;
-use holdfast_commands::spec::{Flags, Footprint};
-use holdfast_commands::split::used_keys;
-use holdfast_resp::{Frame, OwnedFrame, Reply, encode_command, parse_i64};
+use holdfast_commands::spec::Flags;
+use holdfast_resp::{Frame, OwnedFrame, Reply, encode_command};
 use holdfast_storage::cold::ColdError;
-use holdfast_storage::data::{Data, Extent, OnExpired, Rollback, WarmError};
+use holdfast_storage::data::{OnExpired, WarmError};
 use holdfast_storage::effects::{Effects, KeyEvent};
-use holdfast_storage::keyspace::Locked;
+use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
 
 use super::records;
+use crate::execute::handler::{Capture, HandlerCall};
+use crate::execute::undo;
 use crate::execute::{self, Caller, Change, ChangeKind, Suspension, record};
 use crate::registry::{CommandEntry, Registry, Run};
-use crate::worker::{Issuer, Worker};
+use crate::worker::{ExecutionContext, Issuer, Worker};
 use crate::{cold, crash};
 
 /// A data command with its database.
@@ -41,6 +45,8 @@ pub struct RunOptions {
     pub no_touch: bool,
     /// Whether a script has called the command.
     pub in_script: bool,
+    /// The port on which the command has arrived.
+    pub port: Port,
 }
 
 /// What a command has done.
@@ -79,7 +85,7 @@ pub struct Commit<'a> {
 
 /// Calls `work`, and undoes all that it has changed.
 pub fn run<R>(w: &mut Worker, locked: &mut Locked<'_>, work: impl FnOnce(&mut Tentative<'_, '_>) -> R) -> R {
-    let (issuer, dirty) = (std::mem::take(&mut w.command.issuer), w.counters.dirty);
+    let issuer = std::mem::take(&mut w.command.issuer);
     let change = Change::begin(w, ChangeKind::Transaction);
     begin(w);
     let result = locked.unwatched(|locked| {
@@ -88,7 +94,7 @@ pub fn run<R>(w: &mut Worker, locked: &mut Locked<'_>, work: impl FnOnce(&mut Te
         result
     });
     change.commit(w, locked);
-    (w.command.issuer, w.counters.dirty) = (issuer, dirty);
+    w.command.issuer = issuer;
     result
 }
 
@@ -98,7 +104,6 @@ impl Tentative<'_, '_> {
     /// # Errors
     /// Returns the command's error, for example if a value cannot be read from disk.
     pub fn replay(&mut self, command: DataCommand<'_>) -> Result<(), String> {
-        save(self.w, self.locked, command, &[]);
         let replayed = run_unseen(
             self.w,
             self.locked,
@@ -109,18 +114,13 @@ impl Tentative<'_, '_> {
         replayed.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Runs a client's command like any other. `patterns` are the keys that it reads without naming them.
+    /// Runs a client's command like any other.
     ///
     /// # Errors
-    /// Returns an error reply for the whole transaction if a value cannot be loaded.
-    pub fn run(
-        &mut self,
-        command: DataCommand<'_>,
-        patterns: &[&[u8]],
-        options: RunOptions,
-    ) -> Result<Attempted, String> {
+    /// Returns an error reply for the whole transaction if the command fails as it would not in Redis.
+    pub fn run(&mut self, command: DataCommand<'_>, options: RunOptions) -> Result<Attempted, String> {
         let Self { w, locked } = self;
-        save(w, locked, command, patterns);
+
         let caller = Caller {
             db: command.db,
             may_block: options.may_block,
@@ -130,21 +130,29 @@ impl Tentative<'_, '_> {
         };
         let mut suspension = None;
         if let Run::Data(handler) = command.entry.run {
-            w.meter.in_script = options.in_script;
             w.meter.skip();
-            let args = Args::new(&command.frame);
-            w.command.propagation.is_only_effect = true;
-            suspension = execute::run_locked(w, &caller, command.entry, handler, args, locked);
-            w.command.propagation.is_only_effect = false;
-            w.meter.in_script = false;
+            let derive = |context: &mut ExecutionContext| {
+                (context.port, context.in_script, context.is_only_effect) =
+                    (options.port, options.in_script, true);
+            };
+            suspension = w.with_context(derive, |w| {
+                execute::run_locked(
+                    w,
+                    &caller,
+                    command.entry,
+                    handler,
+                    Args::new(&command.frame),
+                    locked,
+                )
+            });
         }
         let transaction = w
             .command
             .transaction
             .as_mut()
             .expect("`run` has begun a transaction");
-        if let Some(error) = transaction.load_error {
-            return Err(error.to_string());
+        if let Some(error) = &transaction.failure {
+            return Err(error.clone());
         }
         Ok(Attempted {
             effects: std::mem::take(&mut transaction.commands),
@@ -161,6 +169,13 @@ impl Tentative<'_, '_> {
         let mut data = self.w.data(self.locked, db);
         data.on_expired = OnExpired::Hide;
         data.peek(key).map_or(0, |value| value.estimated_bytes())
+    }
+
+    /// Returns the number of elements in a key's value, or 0 if it is missing.
+    pub fn elements(&mut self, db: u32, key: &[u8]) -> usize {
+        let mut data = self.w.data(self.locked, db);
+        data.on_expired = OnExpired::Hide;
+        data.peek(key).map_or(0, cost::elements)
     }
 
     /// Returns the keys that a key's value links to.
@@ -198,17 +213,31 @@ impl Tentative<'_, '_> {
 
 /// Runs a command without changing anything. Returns its result. Its shards must be locked.
 pub fn probe(w: &mut Worker, locked: &mut Locked<'_>, command: DataCommand<'_>) -> CmdResult {
-    let mut rollback = Rollback::default();
+    let _provisional = Provisional::begin();
+    w.command.effects.journal.begin();
     locked.unwatched(|locked| {
-        save_to(&mut rollback, &mut w.data(locked, command.db), command, &[]);
         let on_expired = match command.entry.is(Flags::WRITE) {
             true => OnExpired::Remove,
             false => OnExpired::Hide,
         };
         let result = run_unseen(w, locked, command, on_expired, &mut Reply::default());
-        restore(w, locked, rollback);
+        let touched = w.command.effects.touched.len();
+        undo::restore(w, locked);
+        w.command.effects.touched.truncate(touched);
         result
     })
+}
+
+/// Returns `true` if a command may remove an element that is promised to a blocked client. Its shards must be locked.
+pub fn would_overtake_waiter(w: &Worker, DataCommand { db, entry, frame }: DataCommand<'_>) -> bool {
+    let promises = &w.engine.blocking.promises;
+    promises.exist() && promises.delay_ms(db, entry, &frame, w.steady_ms).is_some()
+}
+
+/// Runs a command on an empty keyspace, to learn whether its arguments are valid, or for how long it would block.
+pub fn probe_empty(w: &mut Worker, command: DataCommand<'_>) -> CmdResult {
+    let empty = Keyspace::new(w.engine.keyspace.databases(), 1);
+    probe(w, &mut empty.lock(&ShardSet::All), command)
 }
 
 /// Applies a part of a transaction, and logs it as one block. At least one shard must be locked, and those of all keys.
@@ -231,7 +260,6 @@ pub fn commit(w: &mut Worker, locked: &mut Locked<'_>, commit: &mut Commit<'_>) 
     let event_mask = std::mem::take(&mut effects.event_mask);
     let mut has_flushed = false;
     for &command in &commit.commands {
-        save(w, locked, command, &[]);
         let reply = &mut Reply::default();
         let result = call(w, locked, &mut effects, command, OnExpired::Ignore, reply);
         settle(w, locked, &mut effects, command);
@@ -278,7 +306,7 @@ pub fn commit(w: &mut Worker, locked: &mut Locked<'_>, commit: &mut Commit<'_>) 
     if let Some(transaction) = &mut w.command.transaction {
         // Any count above 1 makes this a MULTI block, even for a record alone.
         (transaction.count, transaction.commands) = (logged.len() + 1, logged);
-        transaction.rollback = None;
+        transaction.is_tentative = false;
     }
     change.commit(w, locked);
     for receipt in &commit.receipts {
@@ -292,73 +320,19 @@ pub fn commit(w: &mut Worker, locked: &mut Locked<'_>, commit: &mut Commit<'_>) 
     Ok(())
 }
 
-/// Makes the running transaction one that [`undo`] can end.
-pub(crate) fn begin(w: &mut Worker) {
+/// Makes the running transaction one that [`undo()`] can end.
+pub fn begin(w: &mut Worker) {
+    undo::begin_for_any_source(w);
     if let Some(transaction) = &mut w.command.transaction {
-        transaction.rollback = Some(Box::default());
+        transaction.is_tentative = true;
     }
 }
 
-/// Saves what a command may change, if the running transaction can be undone.
-pub(crate) fn save(w: &mut Worker, locked: &mut Locked<'_>, command: DataCommand<'_>, patterns: &[&[u8]]) {
-    let transaction = w.command.transaction.as_mut();
-    if let Some(rollback) = transaction.and_then(|transaction| transaction.rollback.as_mut()) {
-        let mut data = Data::new(locked, command.db, w.now_ms, &mut w.command.effects, &mut w.rng);
-        save_to(rollback, &mut data, command, patterns);
-    }
-}
-
-/// Undoes the running transaction, which then logs and publishes nothing.
-pub(crate) fn undo(w: &mut Worker, locked: &mut Locked<'_>) {
-    let transaction = w.command.transaction.as_mut().map(std::mem::take);
-    if let Some(rollback) = transaction.and_then(|transaction| transaction.rollback) {
-        restore(w, locked, *rollback);
-    }
-    let effects = &mut w.command.effects;
-    effects.events.clear();
-    effects.ready.clear();
-    effects.touched.clear();
+/// Undoes the running transaction, whose changes no listener has seen.
+pub fn undo(w: &mut Worker, locked: &mut Locked<'_>) {
+    undo::undo(w, locked);
+    w.command.effects.touched.clear();
     w.command.reported_keys = Default::default();
-}
-
-fn save_to(rollback: &mut Rollback, data: &mut Data<'_, '_>, command: DataCommand<'_>, patterns: &[&[u8]]) {
-    let DataCommand { db, entry, frame } = command;
-    if !entry.may_replicate() {
-        return; // it hides expired keys instead of removing them
-    }
-    let arguments: Vec<&[u8]>;
-    let extent = match entry.spec.footprint {
-        Footprint::Whole => Extent::Whole,
-        Footprint::Arguments => {
-            arguments = frame.iter().skip(2).collect();
-            Extent::Elements(&arguments)
-        }
-        Footprint::Pops => {
-            let count = frame.iter().next_back().and_then(parse_i64);
-            Extent::Ends(count.unwrap_or(1).max(1) as usize)
-        }
-    };
-    for key in used_keys(entry.spec, &frame, db, data.keyspace().databases()) {
-        let extent = if key.may_change { extent } else { Extent::Expired };
-        rollback.save(data, key.db, key.name, extent);
-        if entry.may_use_links {
-            for link in data.links_in_slot(key.db, key.name) {
-                rollback.save(data, key.db, &link, Extent::Whole);
-            }
-        }
-    }
-    for key in patterns {
-        rollback.save(data, db, key, Extent::Expired);
-    }
-}
-
-fn restore(w: &mut Worker, locked: &mut Locked<'_>, rollback: Rollback) {
-    let mut effects = Effects::default();
-    let mut data = Data::new(locked, 0, w.now_ms, &mut effects, &mut w.rng);
-    data.access = w.settings.access;
-    data.access.no_touch = true;
-    rollback.restore(&mut data);
-    w.command.effects.garbage.append(&mut effects.garbage);
 }
 
 /// Calls a handler, and discards what it has recorded.
@@ -370,7 +344,9 @@ fn run_unseen(
     reply: &mut Reply,
 ) -> CmdResult {
     let mut effects = Effects::default();
+    std::mem::swap(&mut effects.journal, &mut w.command.effects.journal);
     let result = call(w, locked, &mut effects, command, on_expired, reply);
+    std::mem::swap(&mut effects.journal, &mut w.command.effects.journal);
     if w.command.is_tentative() {
         settle(w, locked, &mut effects, command);
     }
@@ -398,29 +374,32 @@ fn call(
     };
     let (mut log, mut limits) = (Propagation::default(), w.settings.limits);
     log.disable();
-    limits.cluster = false;
+
     if on_expired == OnExpired::Ignore {
         limits.max_string = usize::MAX >> 1;
     }
-    let mut data = Data::new(locked, db, w.now_ms, effects, &mut w.rng);
-    (data.access, data.on_expired) = (w.settings.access, on_expired);
-    data.is_write = entry.is(Flags::WRITE);
-    let mut ctx = Ctx {
-        data,
-        reply,
-        log: &mut log,
-        limits: &limits,
-        may_block: on_expired != OnExpired::Ignore,
-        in_script: false,
-        memory: Default::default(),
-        definitions: &w.engine.definitions,
-    };
     let caller = Caller {
         db,
-        may_block: ctx.may_block,
+        may_block: on_expired != OnExpired::Ignore,
         may_wait_for_disk: false,
         no_touch: false,
         known: &[],
     };
-    cold::command::run_warm(&w.engine, &mut ctx, &caller, entry, handler, Args::new(&frame))
+    let call = HandlerCall {
+        caller: &caller,
+        entry,
+        handler,
+        args: Args::new(&frame),
+        on_expired,
+        is_refusable: false,
+        may_be_cold: true,
+    };
+    let capture = Capture {
+        effects,
+        reply,
+        log: &mut log,
+        limits: &limits,
+    };
+    call.run(w, locked, Some(capture))
+        .unwrap_or_else(|refused| Err(refused.into()))
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster_transactions::{Holds, TransactionId, Work};
 
@@ -52,11 +52,20 @@ impl Default for Ticket {
 }
 
 impl Ticket {
-    /// Asks for the holds that `add` adds. Returns how the command waits, or its error.
-    pub(crate) fn wait(&mut self, engine: &Arc<Engine>, add: impl FnOnce(&mut Holds)) -> Denial {
-        let timeout = engine.config.cluster_transaction_timeout();
-        let Some(left) = timeout.checked_sub(self.since.elapsed()) else {
-            return STILL_HELD.into();
+    /// Asks for the holds that `add` adds. Returns how the command waits, or its error. `own_timeout` returns the time for
+    /// which the command would block anyway.
+    pub(crate) fn wait(
+        &mut self,
+        engine: &Arc<Engine>,
+        own_timeout: impl FnOnce() -> Duration,
+        add: impl FnOnce(&mut Holds),
+    ) -> Denial {
+        let (timeout, waited) = (engine.config.cluster_transaction_timeout(), self.since.elapsed());
+        let left = timeout
+            .checked_sub(waited)
+            .or_else(|| own_timeout().checked_sub(waited));
+        let Some(left) = left.map(|left| left.min(timeout)) else {
+            return Denial::StillHeld;
         };
         add(&mut self.holds);
         if self.request.is_none() {

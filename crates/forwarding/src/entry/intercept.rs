@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use holdfast_base_notify::Subscription;
 use holdfast_cluster_state::state::View;
 use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::spec::Merge;
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_commands::split::used_keys;
 use holdfast_engine::blocking::Waiter;
@@ -16,23 +17,24 @@ use holdfast_engine::client::flag;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::registry::{CommandEntry, KeyPlan};
 use holdfast_engine::session::relay::Relay;
-use holdfast_engine::session::{ChannelKind, Flow, Interruption, Plan, Session};
+use holdfast_engine::session::{ChannelKind, Flow, Interruption, Multi, Plan, Session};
 use holdfast_engine::tracking;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::slot::key_slot;
 
-use super::queue::{Destination, Part, Request};
+use super::queue::{Combine, Destination, Part, Request};
 use super::{Entry, Listening, Pace};
-use crate::merge::Merge;
+
 use crate::placement::{self, HOME_SLOT, Placement};
 use crate::transactions::messages::Key;
 use crate::wire::{self, Control, RequestOptions};
 use crate::{guest, local};
 
-const NEEDS_ALL_NODES: &str =
-    "EXECABORT A transaction cannot contain a command for all nodes, such as CONFIG SET";
+const NEEDS_ALL_NODES: &str = "EXECABORT A transaction cannot contain a command for all nodes, such as CONFIG SET, or for a particular one";
+
+const CONCERNS_ONE_NODE: &str = "ERR This command concerns one node, and the cluster has several shards. Send it to the own port of that node";
 
 impl Entry {
     #[inline]
@@ -92,7 +94,7 @@ impl Entry {
             return self.run_at_once(session, plan, w);
         } else if is_misplaced
             || is_local_ping
-            || Placement::of(entry) == Placement::Entry
+            || Placement::of(entry, plan.frame) == Placement::Entry
             || (self.is_cluster_client && !may_cross_slots(entry, plan.frame))
         {
             return self.run_in_turn(session, entry, plan, w);
@@ -100,12 +102,13 @@ impl Entry {
         let slot = if is_queued {
             Ok(None)
         } else {
-            slot_of(session, entry, plan)
+            slot_of(session, entry, plan, local::view(w))
         };
         if let Ok(slot) = slot
             && !is_queued
             && !self.is_cluster_client
-            && self.is_local(session, entry, slot, w)
+            && self.is_local(session, entry, plan.frame, slot, w)
+            && !needs_guest(session, plan, w)
         {
             if !self.queue.is_empty() {
                 return self.stall(Pace::Draining);
@@ -142,6 +145,12 @@ impl Entry {
         }
         let caching = session.tracks && session.client.has_flag(flag::TRACKING_CACHING);
         let is_watch = entry.spec.group == CommandGroup::Transactions && !is_exec;
+        let queries = match &mut session.multi {
+            Some(multi) if is_admitted && is_exec && !local::view(w).has_one_owner() => {
+                take_final_queries(multi)
+            }
+            Some(_) | None => Vec::new(),
+        };
         let request = slot
             .ok()
             .filter(|_| is_admitted)
@@ -153,7 +162,8 @@ impl Entry {
             request.is_tracked = session.tracks;
             match is_watch {
                 true => self.push_watch(session, plan.frame, request),
-                false => self.push(entry, request, local::view(w)),
+                false if !queries.is_empty() => self.push_with_queries(request, queries),
+                false => self.push(Placement::of(entry, plan.frame), request, local::view(w)),
             }
         }
         self.follow_unwatch(session);
@@ -167,10 +177,17 @@ impl Entry {
     }
 
     /// Returns `true` if the command is to run on this node, without a guest.
-    fn is_local(&self, session: &Session, entry: &CommandEntry, slot: Option<u16>, w: &mut Worker) -> bool {
+    fn is_local(
+        &self,
+        session: &Session,
+        entry: &CommandEntry,
+        frame: &Frame<'_>,
+        slot: Option<u16>,
+        w: &mut Worker,
+    ) -> bool {
         let view = local::view(w);
-        let is_only_node = match Placement::of(entry) {
-            Placement::Entry | Placement::Owner | Placement::Scan => true,
+        let is_only_node = match Placement::of(entry, frame) {
+            Placement::Entry | Placement::Owner | Placement::OnlyPrimary | Placement::Scan => true,
             Placement::Primaries(_) => view.groups_with_keys().len() == 1,
             Placement::Nodes => view.state.nodes.len() == 1,
         };
@@ -408,13 +425,18 @@ impl Entry {
     }
 
     /// Adds a request to the queue, as one part for each node that runs it.
-    fn push(&mut self, entry: &CommandEntry, request: Request, view: &View) {
+    fn push(&mut self, placement: Placement, request: Request, view: &View) {
         let groups = || {
             view.groups_with_keys()
                 .iter()
                 .map(|group| Destination::Group(*group))
         };
-        let (destinations, merge): (Vec<_>, _) = match Placement::of(entry) {
+        let (mut destinations, merge): (Vec<_>, _) = match placement {
+            // A client must be able to connect and to monitor the cluster while one shard is down.
+            Placement::Primaries(merge @ (Merge::Info | Merge::Clients)) if groups().len() > 1 => {
+                let others = placement::primaries(view).skip(1).map(Destination::Optional);
+                (groups().take(1).chain(others).collect(), merge)
+            }
             Placement::Primaries(merge) if groups().len() > 1 => (groups().collect(), merge),
             Placement::Nodes if groups().len() > 0 => {
                 let serves = |node| {
@@ -433,12 +455,23 @@ impl Entry {
             }
             Placement::Entry
             | Placement::Owner
+            | Placement::OnlyPrimary
             | Placement::Scan
             | Placement::Primaries(_)
             | Placement::Nodes => {
                 return self.queue.push(request);
             }
         };
+        if merge == Merge::AllSucceeded {
+            // A part that cannot be sent stops those behind it.
+            let failed = self.forwarding.cluster.plane().failed_nodes();
+            destinations.sort_by_key(|destination| match destination {
+                Destination::Group(id) => {
+                    (view.state.node_groups.get(id)).is_some_and(|group| failed.contains(&group.primary))
+                }
+                Destination::Slot(_) | Destination::Optional(_) => false,
+            });
+        }
         let parts = destinations
             .into_iter()
             .map(|destination| (destination, request.command.clone()));
@@ -460,13 +493,41 @@ impl Entry {
                 rare: None,
                 ..*request
             };
-            let merge = Some(merge).filter(|_| at + 1 == count);
+            let combine = (at + 1 == count).then_some(Combine::Merge(merge));
             part.rare().part = Some(Part {
                 is_first: at == 0,
-                merge,
+                combine,
                 reply: Vec::new(),
             });
             self.queue.push(part);
+        }
+    }
+
+    /// Adds an EXEC, and then the queries that were taken out of it.
+    fn push_with_queries(&mut self, mut exec: Request, queries: Vec<(usize, OwnedFrame)>) {
+        let part = |combine| Part {
+            is_first: true,
+            combine,
+            reply: Vec::new(),
+        };
+        let (is_muted, not_before_ms) = (exec.is_muted, exec.not_before_ms);
+        exec.rare().part = Some(part(None));
+        self.queue.push(exec);
+        let positions: Vec<usize> = queries.iter().map(|(position, _)| *position).collect();
+        for (position, query) in queries {
+            let mut request = Request {
+                is_repeatable: true,
+                is_muted,
+                not_before_ms,
+                ..Request::default()
+            };
+            query
+                .frame()
+                .iter()
+                .for_each(|frame| wire::write_command(&mut request.command, frame));
+            let is_last = positions.last() == Some(&position);
+            request.rare().part = Some(part(is_last.then(|| Combine::Insert(positions.clone()))));
+            self.queue.push(request);
         }
     }
 
@@ -486,6 +547,51 @@ impl Entry {
             ..Request::default()
         });
     }
+}
+
+/// Returns `true` if a request must wait for other primaries, although its keys are on this node. Only a guest can do that.
+fn needs_guest(session: &Session, plan: &Plan<'_>, w: &mut Worker) -> bool {
+    !local::view(w).has_one_owner()
+        && (session
+            .multi
+            .as_ref()
+            .is_some_and(|multi| !final_queries(multi).is_empty())
+            || guest::digests(session, plan).any(|sha| w.engine.scripts.cache.get(&sha).is_none()))
+}
+
+/// Returns the indexes of the queries over all shards that no write follows in a transaction. Such a query cannot run while
+/// keys are locked, so it runs after the transaction.
+fn final_queries(multi: &Multi) -> Vec<usize> {
+    let entries = || multi.queue.iter().map(|(entry, _)| *entry);
+    let is_query = |entry: &CommandEntry| {
+        matches!(entry.spec.group, CommandGroup::Search | CommandGroup::TimeSeries)
+            && entry.spec.keys.is_empty()
+            && entry.is(Flags::READONLY)
+            // A query also runs if EXEC fails, so it must not be one that advances a cursor.
+            && !entry.spec.name.contains('|')
+    };
+    if !entries().any(is_query) || entries().any(|entry| entry.is(Flags::SETS_CONNECTION)) {
+        return Vec::new();
+    }
+    let first = entries()
+        .rposition(CommandEntry::may_replicate)
+        .map_or(0, |write| write + 1);
+    (first..multi.queue.len())
+        .filter(|at| is_query(multi.queue[*at].0))
+        .collect()
+}
+
+/// Removes the [`final_queries`] from a transaction, and returns them with their indexes.
+fn take_final_queries(multi: &mut Multi) -> Vec<(usize, OwnedFrame)> {
+    let mut positions = final_queries(multi).into_iter().peekable();
+    let mut queries = Vec::new();
+    for (at, (entry, frame)) in std::mem::take(&mut multi.queue).into_iter().enumerate() {
+        match positions.next_if_eq(&at) {
+            Some(_) => queries.push((at, frame)),
+            None => multi.queue.push((entry, frame)),
+        }
+    }
+    queries
 }
 
 /// Runs a command that needs no particular node. The exception is a command of the cluster port that has keys.
@@ -518,20 +624,49 @@ fn may_cross_slots(entry: &CommandEntry, frame: &Frame<'_>) -> bool {
 /// Returns the slot that decides where a command runs. For EXEC, that is the slot of the transaction.
 ///
 /// # Errors
-/// Returns the error reply for a transaction with a command for all nodes.
-fn slot_of(session: &Session, entry: &CommandEntry, plan: &Plan<'_>) -> Result<Option<u16>, &'static str> {
+/// Returns the error reply for a request that would reach only a part of what it concerns.
+fn slot_of(
+    session: &Session,
+    entry: &CommandEntry,
+    plan: &Plan<'_>,
+    view: &View,
+) -> Result<Option<u16>, &'static str> {
+    let has_shards = session.is_standalone && view.groups_with_keys().len() > 1;
     Ok(match (&session.multi, plan.keys) {
         (None, [key]) if matches!(entry.keys, KeyPlan::One(_)) => Some(key.hash.slot),
+        (None, _) if has_shards && Placement::of(entry, plan.frame) == Placement::OnlyPrimary => {
+            return Err(CONCERNS_ONE_NODE);
+        }
         (None, _) => placement::first_slot(entry, plan.frame),
         (Some(multi), _) => {
-            let changes_nodes =
-                |entry: &CommandEntry| entry.is(Flags::ADMIN) && Placement::of(entry) == Placement::Nodes;
-            if multi.queue.iter().any(|(entry, _)| changes_nodes(entry)) {
+            let queue = || {
+                multi
+                    .queue
+                    .iter()
+                    .filter_map(|(entry, owned)| Some((*entry, owned.frame()?)))
+            };
+            let needs_other_nodes =
+                |(entry, frame): (&CommandEntry, Frame<'_>)| match Placement::of(entry, &frame) {
+                    // A script that one shard has loaded is known to all.
+                    Placement::Nodes => {
+                        entry.is(Flags::ADMIN)
+                            || (has_shards && placement::script_source(entry, &frame).is_none())
+                    }
+                    Placement::Primaries(merge) => {
+                        has_shards && entry.is(Flags::ADMIN) && merge != Merge::Clients
+                    }
+                    Placement::OnlyPrimary => has_shards,
+                    // The transaction may run on a node that does not know all clients.
+                    Placement::Owner => {
+                        has_shards && entry.spec.group == CommandGroup::Connection && entry.is(Flags::ADMIN)
+                    }
+                    Placement::Entry | Placement::Scan => false,
+                };
+            if queue().any(needs_other_nodes) {
                 return Err(NEEDS_ALL_NODES);
             }
-            let mut queue = multi.queue.iter();
-            queue
-                .find_map(|(entry, owned)| placement::first_slot(entry, &owned.frame()?))
+            queue()
+                .find_map(|(entry, frame)| placement::first_slot(entry, &frame))
                 .or(session.watching.slot)
         }
     })
@@ -551,10 +686,7 @@ fn add_command(request: &mut Request, entry: &CommandEntry, frame: &Frame<'_>) {
     request.may_write |= entry.may_replicate();
     request.is_repeatable &= placement::is_repeatable(entry);
     // Cache a script that is sent as text, because the client may call it by its digest on another owner.
-    if runs_script(entry)
-        && !entry.is_any(Flags::CALLS_DIGEST | Flags::CALLS_FUNCTION)
-        && let Some(source) = frame.get(1)
-    {
+    if let Some(source) = placement::script_source(entry, frame) {
         request.rare().scripts.push(source.into());
     }
 }

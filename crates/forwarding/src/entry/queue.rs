@@ -6,11 +6,12 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use holdfast_cluster_state::{NodeGroupId, NodeId};
+use holdfast_commands::spec::Merge;
 use holdfast_engine::scripting::cache::Sha;
 use holdfast_resp::OwnedFrame;
 
 use super::GuestId;
-use crate::merge::Merge;
+use crate::merge;
 use crate::wire::RequestOptions;
 
 /// No further command is taken while the queue has this many requests.
@@ -87,6 +88,8 @@ pub(super) enum Destination {
 pub(super) struct RareState {
     /// The node group on which the request may have run. That group must be asked first.
     pub in_doubt_at: Option<NodeGroupId>,
+    /// The number of links that were lost while they had the request, since it last blocked.
+    pub losses: u8,
     /// The node group to which the request's keys have migrated.
     pub referred_to: Option<NodeGroupId>,
     /// For EXEC: the queued commands that change the connection. They run on the entry node too.
@@ -95,16 +98,25 @@ pub(super) struct RareState {
     pub digests: Vec<Sha>,
     /// The scripts that the request contains as text. This node caches them when the request has run.
     pub scripts: Vec<Box<[u8]>>,
-    /// `Some` if the request is a part of a command that runs on several nodes.
+    /// `Some` if the request is one of several for a command.
     pub part: Option<Part>,
 }
 
 #[derive(Debug)]
 pub(super) struct Part {
+    /// True if the part waits for all earlier requests.
     pub is_first: bool,
     /// `Some` in the last part.
-    pub merge: Option<Merge>,
+    pub combine: Option<Combine>,
     pub reply: Vec<u8>,
+}
+
+/// How the replies to the parts become one.
+#[derive(Debug)]
+pub(super) enum Combine {
+    Merge(Merge),
+    /// See [`merge::insert`].
+    Insert(Vec<usize>),
 }
 
 /// The numbers of the requests that one guest has not answered, oldest first.
@@ -242,15 +254,16 @@ impl Queue {
             self.first += 1;
             self.bytes -= request.bytes();
             if let Some(part) = request.rare.and_then(|rare| rare.part) {
-                if !part.reply.is_empty() {
-                    self.bytes += part.reply.len();
-                    self.parts.push(part.reply);
-                }
-                if let Some(merge) = part.merge {
+                self.bytes += part.reply.len();
+                self.parts.push(part.reply);
+                if let Some(combine) = part.combine {
                     let parts = std::mem::take(&mut self.parts);
                     self.bytes -= parts.iter().map(Vec::len).sum::<usize>();
                     if !request.is_muted {
-                        out.append(&mut merge.apply(parts));
+                        out.append(&mut match combine {
+                            Combine::Merge(merge) => merge::apply(merge, parts),
+                            Combine::Insert(positions) => merge::insert(&positions, parts),
+                        });
                     }
                 }
             }

@@ -5,13 +5,12 @@
 //!
 //! Must not know: how requests are sent.
 
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::NodeGroupId;
 use holdfast_engine::client::{Message, flag};
-use holdfast_engine::scripting::cache::{Script, sha_of};
+use holdfast_engine::scripting::cache::sha_of;
 use holdfast_engine::session::relay::RelayProgress;
 use holdfast_engine::session::{Replies, Session};
 use holdfast_engine::worker::Worker;
@@ -19,7 +18,11 @@ use holdfast_engine::worker::Worker;
 use super::queue::{Request, Stage};
 use super::sending::invalidate_cache;
 use super::{Entry, Pace, RemoteGuest};
+use crate::scripts;
 use crate::wire::{Blocked, DISCONNECT, Refused, Stall, UNKNOWN_OUTCOME};
+
+/// A request fails when this many links were lost with it, because it may be what ends their servers.
+const MAX_LOSSES: u8 = 3;
 
 /// A reply of at least this many bytes is passed on in pieces. The connection must then close if the guest is lost.
 const MIN_STREAMED_BYTES: usize = 1 << 20;
@@ -146,7 +149,7 @@ impl Entry {
         if message == Message::Reply && len >= MIN_STREAMED_BYTES && is_head && may_stream {
             guest.input.consume(Message::HEADER_BYTES);
             guest.streamed_bytes = len;
-            // A reply of this size is neither a status nor a compiler's error.
+            // A reply of this size is neither a status nor an error.
             self.note_reply(self.queue.numbers().start, b"$", session, w);
             return Step::Handled;
         }
@@ -237,16 +240,11 @@ impl Entry {
         let Some(rare) = &mut self.queue.get(number).rare else {
             return;
         };
-        if !reply.starts_with(b"-ERR Error compiling") {
-            let engine = &session.engine;
-            let cache = &engine.scripts.cache;
-            let missing = rare
-                .scripts
-                .iter()
-                .filter(|source| cache.get(&sha_of(source)).is_none());
-            for script in missing.filter_map(|source| Script::new(source).ok()) {
-                cache.insert(Arc::new(script), false, engine.steady_ms(), engine.cache_budget());
-            }
+        // A script that has failed may not even compile. If it does, its owner has it.
+        if !reply.starts_with(b"-") {
+            let is_missing = |source: &&[u8]| w.engine.scripts.cache.get(&sha_of(source)).is_none();
+            let missing = rare.scripts.iter().map(|source| &**source).filter(is_missing);
+            missing.for_each(|source| scripts::cache(&w.engine, source));
         }
         let settings = std::mem::take(&mut rare.settings);
         // The reply is empty if the transaction has run CLIENT REPLY OFF.
@@ -291,6 +289,9 @@ impl Entry {
             request
                 .blocked_since_ms
                 .get_or_insert_with(|| session.engine.steady_ms());
+            if let Some(rare) = &mut request.rare {
+                rare.losses = 0;
+            }
             if !report.command.is_empty() {
                 request.command = report.command.to_vec();
             }
@@ -307,6 +308,7 @@ impl Entry {
     pub(super) fn lose_guest(&mut self, at: usize, session: &Session) {
         let mut guest = self.guests.swap_remove(at);
         let was_busy = !guest.sent.numbers.is_empty();
+        let has_lost_link = guest.channel.link().is_closed();
         let notice = guest.channel.take_notice();
         let stall = notice.and_then(|notice| postcard::from_bytes::<Stall>(&notice).ok());
         self.home_version = 0;
@@ -316,7 +318,8 @@ impl Entry {
             request.options.must_not_run |= stall
                 .as_ref()
                 .is_some_and(|stall| request.not_before_ms < stall.as_of_ms);
-            match request.is_repeatable && !request.options.any_role {
+            request.rare().losses += u8::from(has_lost_link);
+            match request.is_repeatable && !request.options.any_role && request.rare().losses < MAX_LOSSES {
                 true => request.rare().in_doubt_at = Some(guest.group),
                 false => self.fail(number, UNKNOWN_OUTCOME),
             }

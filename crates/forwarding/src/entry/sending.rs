@@ -29,7 +29,10 @@ use crate::{local, placement};
 impl Entry {
     /// Sends the requests that need not wait, and the guests' other output.
     pub(super) fn send(&mut self, session: &mut Session, w: &mut Worker, cx: &mut Context<'_>) {
-        while self.queue.next_unsent < self.queue.numbers().end && self.poll_delay(cx).is_ready() {
+        while self.queue.next_unsent < self.queue.numbers().end
+            && !session.client.is_publishing()
+            && self.poll_delay(cx).is_ready()
+        {
             match self.send_requests(session, local::view(w)) {
                 Ok(()) => break,
                 Err(cause) => self.note_outage(session, &cause),

@@ -27,6 +27,7 @@ use super::{BLOCKED_REPORT_INTERVAL, Guest, fail};
 use crate::transactions::messages::Caller;
 use crate::transactions::request::{self, Done, Job, Stop};
 use crate::wire::{self, Blocked, Refused, UNKNOWN_OUTCOME};
+use crate::{placement, scripts};
 
 /// A guest gives up after this many times `cluster-transaction-timeout` without news. A merged request may wait for the
 /// transaction before it, for its own, and once more alone.
@@ -74,6 +75,10 @@ impl Guest {
     ) -> Result<Interruption, Refused> {
         let entry = plan.found.ok_or(Refused::NotOwner)?;
         let is_exec = entry.is(Flags::RUNS_QUEUE);
+        // A request that met the pause later would hold its keys, and so stop their readers too.
+        if let Some(wait) = w.engine.pauses(entry, session.multi.as_ref(), true) {
+            return Ok(Flow::Wait(wait).into_interruption());
+        }
         let commands = match &session.multi {
             Some(multi) if is_exec => multi.queue.clone(),
             Some(_) | None => vec![(entry, Frame::to_owned(plan.frame))],
@@ -98,6 +103,19 @@ impl Guest {
             return fail_request(error, is_exec, w);
         }
         let denials = if is_exec { denials(session, w) } else { Vec::new() };
+        // SCRIPT LOAD runs after the commit, too late for an EVALSHA behind it.
+        for ((entry, owned), _) in commands
+            .iter()
+            .zip(&denials)
+            .filter(|((entry, _), denial)| denial.is_none() && !runs_script(entry))
+        {
+            let source = owned
+                .frame()
+                .and_then(|frame| placement::script_source(entry, &frame));
+            source
+                .into_iter()
+                .for_each(|source| scripts::cache(&w.engine, source));
+        }
         let (client, cancelled) = (&session.client, CancellationToken::new());
         let job = Arc::new(Job {
             is_exec,
@@ -166,17 +184,16 @@ impl Guest {
                 self.keep_reply(start, w);
                 return Ok(None);
             }
-            Some(Err(Stop::Error(error))) if error == UNKNOWN_OUTCOME => return fail(&error, w),
-            Some(Err(Stop::Error(error))) => {
-                let failed = fail_request(&spanning.denial.unwrap_or(error), is_exec, w);
-                self.keep_reply(start, w);
-                return failed;
-            }
-            Some(Err(Stop::Lost | Stop::Retry)) | None => {
+            Some(Err(Stop::Unknown)) => return fail(UNKNOWN_OUTCOME, w),
+            Some(Err(Stop::Lost | Stop::Retry | Stop::Promised)) | None => {
                 // The entry node repeats the request at the next primary, which knows the outcome.
                 self.channel.close(&[]);
                 return Ok(Flow::Close.into_interruption());
             }
+            Some(Err(Stop::Error(error))) => {
+                return self.fail_spanning(&spanning.denial.unwrap_or(error), is_exec, w);
+            }
+            Some(Err(Stop::TimedOut(error))) => return self.fail_spanning(error, is_exec, w),
         };
         let queue = session.multi.take().filter(|_| is_exec).map(|multi| multi.queue);
         if is_exec {
@@ -206,6 +223,13 @@ impl Guest {
             false => self.keep_reply(start, w),
         }
         Ok(None)
+    }
+
+    fn fail_spanning(&mut self, error: &str, is_exec: bool, w: &mut Worker) -> Result<Interruption, Refused> {
+        let start = w.reply.len();
+        let failed = fail_request(error, is_exec, w);
+        self.keep_reply(start, w);
+        failed
     }
 
     /// Takes the news from the transaction's task, and tells the entry node while the request is blocked.
@@ -262,7 +286,7 @@ impl Guest {
             blocked.reported_at = Instant::now();
         }
         if spanning.silence.as_mut().poll(cx).is_ready() {
-            spanning.result = Some(Err(Stop::Error(UNKNOWN_OUTCOME.to_owned())));
+            spanning.result = Some(Err(Stop::Unknown));
         }
     }
 

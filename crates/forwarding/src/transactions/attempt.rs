@@ -5,22 +5,35 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_transactions::{Failure, GroupId, Holds, Mode, Replies, Work};
+use holdfast_commands::spec::Flags;
+use holdfast_engine::observe::monitor::MonitorSource;
+use holdfast_engine::observe::redact::Secrets;
+use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::transactions::protocol::{Event, Request};
 use holdfast_engine::transactions::{STILL_HELD, add_hold};
+use holdfast_resp::Frame;
 use holdfast_storage::slot::key_slot;
 
-use super::MAX_BYTES;
 use super::effects::Effects;
-use super::messages::{self, Commands, Key, Outcome, ReadPart, ReadResult, Step, WATCHED_KEY_CHANGED};
+use super::messages::{self, Commands, Key, Outcome, ReadPart, ReadResult, Rejection, Step};
 use super::participant::TOO_LARGE;
+use super::{max_request_bytes, with_worker};
+use crate::placement::HOME_SLOT;
 use crate::wire;
 
 const TIMED_OUT: &str = "TRYAGAIN The request over several shards did not end within cluster-transaction-timeout. It has had no effect";
+
+/// A request starts again this many times because one of its keys has expired. A key that is renewed with a tiny TTL
+/// could otherwise keep it from ending.
+const MAX_OUTDATED_ATTEMPTS: u8 = 8;
 
 /// Why an attempt ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +42,12 @@ pub(crate) enum Stop {
     Retry,
     /// The request has had no effect, because a watched key has changed.
     WatchedKeyChanged,
+    /// The request has had no effect, because an older blocked client must be served first.
+    Promised,
+    /// The request has had no effect, because it has waited for too long. Holds the error reply.
+    TimedOut(&'static str),
+    /// The request may or may not have taken effect.
+    Unknown,
     /// The request has had no effect, and gets this error.
     Error(String),
     /// This node is no longer the primary. Its successor knows whether the request has committed.
@@ -45,6 +64,8 @@ pub(super) struct Planned {
     pub node: Option<Mode>,
     /// Commands that give the step the keys of other groups.
     pub imports: Vec<Commands>,
+    /// True if `imports` has all effects on which the step depends.
+    pub has_own_replay: bool,
 }
 
 /// Keys with the same place can share a logged command.
@@ -64,15 +85,31 @@ pub(super) struct Attempt<'a> {
     pub has_swapped: bool,
     /// Steps that join the next round, and whose outcomes nothing needs.
     pub checks: Vec<Planned>,
+    /// The Pub/Sub messages. They are published with the commit.
+    messages: Vec<OutgoingMessage>,
+    /// The number of keys that were held when a script first read the time.
+    keys_before_time: Option<usize>,
     /// The size of the replies that are kept for the clients.
     pub reply_bytes: usize,
+    /// The result of [`max_request_bytes`] when the attempt began.
+    max_bytes: usize,
     /// The frozen time of each node group, in Unix ms.
     clocks: HashMap<GroupId, i64>,
     /// The keys of the earlier rounds.
     held: HashSet<Key>,
-    /// The keys that expired in an earlier attempt after the clock had stopped, but before they were held. Another client
-    /// may have seen them as missing, so that attempt could not use them. The first round holds them.
-    expiring: &'a mut Vec<Key>,
+    /// The earliest time at which a key that the attempt has seen may expire.
+    valid_until: Option<Instant>,
+    earlier: &'a mut EarlierAttempts,
+}
+
+/// What the earlier attempts of a request have learned.
+#[derive(Default)]
+pub(super) struct EarlierAttempts {
+    /// The keys that expired after the clock had stopped, but before they were held. Another client may have seen them as
+    /// missing, so that attempt could not use them. The first round holds them.
+    expiring: Vec<Key>,
+    /// Number of attempts that saw a key which expired before they had all their keys.
+    outdated: u8,
 }
 
 impl Planned {
@@ -83,26 +120,31 @@ impl Planned {
             keys,
             node: None,
             imports: Vec::new(),
+            has_own_replay: false,
         }
     }
 }
 
 impl From<Failure> for Stop {
     fn from(failure: Failure) -> Self {
-        Self::Error(match failure {
-            Failure::Rejected(error) if error == WATCHED_KEY_CHANGED => return Self::WatchedKeyChanged,
-            Failure::Rejected(error) => String::from_utf8_lossy(&error).into_owned(),
-            Failure::Held(_) => STILL_HELD.to_owned(),
-            Failure::TimedOut | Failure::Cancelled => TIMED_OUT.to_owned(),
-            Failure::Full => TOO_LARGE.to_owned(),
-        })
+        match failure {
+            Failure::Rejected(rejection) => match postcard::from_bytes(&rejection) {
+                Ok(Rejection::WatchedKeyChanged) => Self::WatchedKeyChanged,
+                Ok(Rejection::Promised) => Self::Promised,
+                Ok(Rejection::Error(error)) => Self::Error(error),
+                Err(_) => invalid_reply(),
+            },
+            Failure::Held(_) => Self::TimedOut(STILL_HELD),
+            Failure::TimedOut | Failure::Cancelled => Self::TimedOut(TIMED_OUT),
+            Failure::Full => Self::Error(TOO_LARGE.to_owned()),
+        }
     }
 }
 
 impl<'a> Attempt<'a> {
     pub(super) fn new(
         request: &'a mut Request,
-        expiring: &'a mut Vec<Key>,
+        earlier: &'a mut EarlierAttempts,
         view: Arc<View>,
         databases: u32,
     ) -> Self {
@@ -113,10 +155,14 @@ impl<'a> Attempt<'a> {
             effects: Effects::default(),
             has_swapped: false,
             checks: Vec::new(),
+            messages: Vec::new(),
+            keys_before_time: None,
             reply_bytes: 0,
+            max_bytes: max_request_bytes(),
             clocks: HashMap::new(),
             held: HashSet::new(),
-            expiring,
+            valid_until: None,
+            earlier,
         }
     }
 
@@ -134,12 +180,13 @@ impl<'a> Attempt<'a> {
 
     /// Runs the steps in order on their node groups, and returns their outcomes. The attempt keeps none of their effects.
     pub(super) async fn round(&mut self, steps: Vec<Planned>) -> Result<Vec<Outcome>, Stop> {
-        for key in self.expiring.iter().filter(|_| self.clocks.is_empty()) {
+        for key in self.earlier.expiring.iter().filter(|_| self.clocks.is_empty()) {
             let (group, hold) = (self.place(&key.name)?.group, (key.clone(), Mode::Shared));
             self.checks
                 .push(Planned::new(group, Step::Links(key.clone()), vec![hold]));
         }
-        let (checks, known_expiring) = (self.checks.len(), self.expiring.len());
+        let (checks, known_expiring) = (self.checks.len(), self.earlier.expiring.len());
+        let (known_keys, sent_at) = (self.held.len(), Instant::now());
         let mut by_group = BTreeMap::<GroupId, Vec<Planned>>::new();
         let mut order = Vec::new();
         for step in self.checks.drain(..).chain(steps) {
@@ -149,9 +196,10 @@ impl<'a> Attempt<'a> {
         if order.is_empty() {
             return Ok(Vec::new());
         }
+        let max_reply_bytes = (self.max_bytes / by_group.len()).max(MIN_SHARE_BYTES as usize);
         let work = by_group
             .into_iter()
-            .map(|(group, steps)| Ok((group, self.work(group, steps)?)));
+            .map(|(group, steps)| Ok((group, self.work(group, steps, max_reply_bytes)?)));
         let work = work.collect::<Result<_, Stop>>()?;
         self.request.read(work);
         let mut outcomes = HashMap::new();
@@ -159,9 +207,18 @@ impl<'a> Attempt<'a> {
             let result: ReadResult = postcard::from_bytes(&reply).map_err(|_| invalid_reply())?;
             self.clocks.insert(group, result.now_ms);
             outcomes.insert(group, result.outcomes.into_iter());
-            self.expiring.extend(result.expired);
+            self.earlier.expiring.extend(result.expired);
+            let valid_until = result
+                .valid_for_ms
+                .and_then(|ms| sent_at.checked_add(Duration::from_millis(ms)));
+            self.valid_until = self.valid_until.into_iter().chain(valid_until).min();
         }
-        if self.expiring.len() > known_expiring {
+        // The request takes effect when it has all its keys, so what it has seen must still be true then.
+        let is_outdated = self.held.len() > known_keys
+            && self.valid_until.is_some_and(|until| until <= Instant::now())
+            && self.earlier.outdated < MAX_OUTDATED_ATTEMPTS;
+        self.earlier.outdated += u8::from(is_outdated);
+        if is_outdated || self.earlier.expiring.len() > known_expiring {
             self.request.restart();
             return Err(self.next_replies().await.err().unwrap_or_else(invalid_reply));
         }
@@ -183,6 +240,50 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
+    /// Keeps the message of PUBLISH or SPUBLISH for the commit. Returns the command's reply.
+    pub(super) fn publish(
+        &mut self,
+        db: u32,
+        entry: &CommandEntry,
+        frame: &Frame<'_>,
+    ) -> Result<Bytes, Stop> {
+        let message = OutgoingMessage::new(frame.arg(1), frame.arg(2), entry.is(Flags::SHARDED_PUBSUB));
+        // Every subscriber has a session on each primary.
+        let receivers = with_worker(|w| {
+            w.engine.stats.command(w.id, entry.id).call(false, 0, false);
+            let monitors = &w.engine.observe.monitors;
+            if monitors.any() {
+                monitors.tell(MonitorSource::Script, db, frame, Secrets::None);
+            }
+            match message.is_sharded {
+                true => w.engine.pubsub.shard_subscriber_count(&message.channel),
+                false => w.engine.pubsub.receivers(&message.channel),
+            }
+        });
+        self.effects.bytes += message.bytes();
+        self.messages.push(message);
+        self.check_size(0)?;
+        Ok(format!(":{receivers}\r\n").into())
+    }
+
+    /// Notes that a script has read the time.
+    pub(super) fn note_time(&mut self) {
+        self.keys_before_time.get_or_insert(self.held.len());
+    }
+
+    /// Returns `true` if a key was held only after a script had read the time. Another request may have stored a later time
+    /// in it meanwhile.
+    pub(super) fn has_outdated_time(&self) -> bool {
+        self.keys_before_time.is_some_and(|keys| keys < self.held.len())
+    }
+
+    /// Discards all that the commands have done, but keeps their keys.
+    pub(super) fn start_over(&mut self) {
+        (self.effects, self.messages, self.has_swapped) = (Effects::default(), Vec::new(), false);
+        (self.reply_bytes, self.keys_before_time, self.valid_until) = (0, None, None);
+        self.clocks.clear();
+    }
+
     /// Counts a reply toward the limit on the request's size.
     pub(super) fn count_reply(&mut self, reply: &[u8]) -> Result<(), Stop> {
         self.reply_bytes += reply.len();
@@ -194,7 +295,20 @@ impl<'a> Attempt<'a> {
         self.round(Vec::new()).await?;
         self.check_size(0)?;
         let mut parts = std::mem::take(&mut self.effects).into_parts();
-        let has_effects = parts.values().any(|part| !part.effects.is_empty());
+        // A participant publishes them even if this node fails after its decision.
+        let (own, home) = (self.own_group(), owner(&self.view, HOME_SLOT).ok());
+        let others = self.clocks.keys().copied().filter(|group| *group != own);
+        let publisher = others.max_by_key(|group| Some(*group) == home).unwrap_or(own);
+        for message in std::mem::take(&mut self.messages) {
+            let group = match message.is_sharded {
+                true => self.place(&message.channel)?.group,
+                false => publisher,
+            };
+            parts.entry(group).or_default().messages.push(message);
+        }
+        let has_effects = parts
+            .values()
+            .any(|part| !part.effects.is_empty() || !part.messages.is_empty());
         if has_effects {
             parts.entry(self.own_group()).or_default().receipts = receipts;
         }
@@ -223,7 +337,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn work(&mut self, group: GroupId, steps: Vec<Planned>) -> Result<Work, Stop> {
+    fn work(&mut self, group: GroupId, steps: Vec<Planned>, max_reply_bytes: usize) -> Result<Work, Stop> {
         let mut holds = Holds::new();
         for step in &steps {
             step.keys
@@ -236,12 +350,17 @@ impl<'a> Attempt<'a> {
         // Only a step that reads the whole node has a shared hold on it.
         let mut replay = match steps.iter().any(|step| step.node == Some(Mode::Shared)) {
             true => self.effects.replay_all(group),
-            false => self
-                .effects
-                .replay_for(steps.iter().flat_map(|step| &step.keys).map(|(key, _)| key)),
+            false => self.effects.replay_for(
+                steps
+                    .iter()
+                    .filter(|step| !step.has_own_replay)
+                    .flat_map(|step| &step.keys)
+                    .map(|(key, _)| key),
+            ),
         };
         let mut part = ReadPart {
             now_ms: self.clocks.get(&group).copied(),
+            max_reply_bytes,
             ..ReadPart::default()
         };
         for step in steps {
@@ -259,8 +378,15 @@ impl<'a> Attempt<'a> {
         Ok(Work { holds, commands })
     }
 
-    fn check_size(&self, bytes: usize) -> Result<(), Stop> {
-        match bytes.max(self.effects.bytes).max(self.reply_bytes) > MAX_BYTES {
+    /// Checks that the request may use `count` more keys.
+    pub(super) fn check_key_count(&self, count: usize) -> Result<(), Stop> {
+        /// The size of one copy of a key's hold and its step, without the name.
+        const KEY_BYTES: usize = 256;
+        self.check_size((self.held.len() + count) * KEY_BYTES)
+    }
+
+    pub(super) fn check_size(&self, bytes: usize) -> Result<(), Stop> {
+        match bytes.max(self.effects.bytes).max(self.reply_bytes) > self.max_bytes {
             true => Err(Failure::Full.into()),
             false => Ok(()),
         }

@@ -5,33 +5,47 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use holdfast_base_notify::Subscription;
 use holdfast_cluster_transactions::GroupId;
 use holdfast_commands::args::Args;
+use holdfast_commands::ctx::Outcome;
 use holdfast_commands::key_positions::key_positions;
 use holdfast_commands::spec::Split;
 use holdfast_engine::blocking;
+use holdfast_engine::transactions::tentative::{self, DataCommand};
 use holdfast_resp::{Frame, Proto, Reply};
 use holdfast_storage::slot::key_slot;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Input;
 use super::attempt::{Stop, owner};
+use super::messages::Wait;
 use super::messages::{Body, Commands};
 use super::request::{self, Done, Job};
+use super::{Input, with_worker};
 use crate::Forwarding;
 
 /// Interval at which a wait is sent to the owners again. That makes up for lost messages and for failovers.
 pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What other tasks can tell a blocked request.
+#[derive(Default)]
+pub(super) struct BlockedRequest {
+    pub client: u64,
+    /// Notified when the request should look at its keys and at `unblocked` again.
+    pub ready: Notify,
+    /// Set by CLIENT UNBLOCK, with its error.
+    unblocked: OnceLock<Option<&'static str>>,
+}
+
 /// A request's places in the owners' queues. Dropping it gives them up.
 struct Registration<'a> {
     forwarding: &'a Forwarding,
     id: u64,
-    ready: Arc<Notify>,
+    request: Arc<BlockedRequest>,
     groups: Vec<GroupId>,
 }
 
@@ -43,20 +57,41 @@ pub(crate) async fn run_blocking(
     blocked_ms: u64,
     report: impl Fn(Frame<'_>),
 ) -> Result<Done, Stop> {
-    let (mut registration, mut deadline) = (None, None);
+    let (mut registration, began) = (None, Instant::now());
     let mut views = Subscription::new(Arc::clone(&forwarding.cluster.view_changed));
     loop {
-        let done = request::run(forwarding, Arc::clone(&job)).await?;
+        let done = match request::run(forwarding, Arc::clone(&job)).await {
+            // A command that may block waits for a held key or a lost shard as it would for an element.
+            Err(stop @ Stop::TimedOut(_)) => {
+                // An ID such as `$` could be resolved only later, and the entries until then would be skipped.
+                let wait = wait_without_keys(&job).filter(|wait| wait.resolved.is_empty());
+                let wait = wait.ok_or(stop)?;
+                let registration =
+                    registration.get_or_insert_with(|| Registration::new(forwarding, job.caller.client));
+                if let Some(result) = registration.request.outcome(&job, &wait) {
+                    return result;
+                }
+                let waited_ms = blocked_ms + began.elapsed().as_millis() as u64;
+                if job.cancelled.is_cancelled() {
+                    return Err(Stop::Error("UNBLOCKED The client is gone".to_owned()));
+                }
+                if wait.timeout_ms.is_some_and(|ms| ms <= waited_ms) {
+                    return Ok(timed_out(&job, &wait));
+                }
+                job.commands[0].1.frame().into_iter().for_each(&report);
+                continue;
+            }
+            done => done?,
+        };
         let Some(wait) = done.wait else { return Ok(done) };
-        let registration = registration.get_or_insert_with(|| {
-            let left = wait
-                .timeout_ms
-                .map(|ms| Duration::from_millis(ms.saturating_sub(blocked_ms)));
-            deadline = left.and_then(|left| Instant::now().checked_add(left));
-            Registration::new(forwarding)
-        });
+        let registration =
+            registration.get_or_insert_with(|| Registration::new(forwarding, job.caller.client));
+        let left = wait
+            .timeout_ms
+            .map(|ms| Duration::from_millis(ms.saturating_sub(blocked_ms)));
+        let deadline = left.and_then(|left| began.checked_add(left));
         let own = Arc::make_mut(&mut job);
-        own.is_resumed = true;
+        (own.is_resumed, own.caller.ignores_promises) = (true, true);
         let owned = &mut own.commands[0].1;
         *owned = blocking::resolved(Args::new(&owned.frame().ok_or(Stop::Lost)?), &wait.resolved);
         loop {
@@ -65,32 +100,87 @@ pub(crate) async fn run_blocking(
             tokio::select! {
                 biased;
                 () = job.cancelled.cancelled() => return Err(Stop::Error("UNBLOCKED The client is gone".to_owned())),
-                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    let mut reply = Reply::new(Vec::new(), if job.caller.is_resp3 { Proto::Resp3 } else { Proto::Resp2 });
-                    if wait.times_out_as_array { reply.null_array() } else { reply.null() }
-                    let replies = vec![Some(reply.into_inner().into())];
-                    return Ok(Done { replies, ..Done::default() });
-                }
-                () = registration.ready.notified() => break,
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Ok(timed_out(&job, &wait)),
+                () = registration.request.ready.notified() => break,
                 () = views.changed() => {}
                 () = sleep(RENEWAL_INTERVAL) => {}
             }
         }
+        if let Some(result) = registration.request.outcome(&job, &wait) {
+            return result;
+        }
+    }
+}
+
+/// Returns how the job's command would block if its keys were missing.
+fn wait_without_keys(job: &Job) -> Option<Wait> {
+    let (entry, owned) = &job.commands[0];
+    let command = DataCommand {
+        db: job.db,
+        entry,
+        frame: owned.frame()?,
+    };
+    match with_worker(|w| tentative::probe_empty(w, command)) {
+        Ok(Outcome::Block(wait)) => Some(wait.into()),
+        Ok(Outcome::Done) | Err(_) => None,
+    }
+}
+
+fn timed_out(job: &Job, wait: &Wait) -> Done {
+    let mut reply = Reply::new(
+        Vec::new(),
+        if job.caller.is_resp3 {
+            Proto::Resp3
+        } else {
+            Proto::Resp2
+        },
+    );
+    if wait.times_out_as_array {
+        reply.null_array()
+    } else {
+        reply.null()
+    }
+    Done {
+        replies: vec![Some(reply.into_inner().into())],
+        ..Done::default()
+    }
+}
+
+impl BlockedRequest {
+    /// Returns the result of a request that CLIENT UNBLOCK has ended.
+    fn outcome(&self, job: &Job, wait: &Wait) -> Option<Result<Done, Stop>> {
+        self.unblocked.get().map(|error| match error {
+            Some(error) => Err(Stop::Error((*error).to_owned())),
+            None => Ok(timed_out(job, wait)),
+        })
+    }
+
+    /// Returns `false` if the request has been unblocked before.
+    pub(super) fn unblock(&self, error: Option<&'static str>) -> bool {
+        let is_first = self.unblocked.set(error).is_ok();
+        self.ready.notify_one();
+        is_first
     }
 }
 
 impl<'a> Registration<'a> {
-    fn new(forwarding: &'a Forwarding) -> Self {
-        let (id, ready) = (rand::random(), Arc::<Notify>::default());
+    fn new(forwarding: &'a Forwarding, client: u64) -> Self {
+        let (id, request) = (
+            rand::random(),
+            Arc::new(BlockedRequest {
+                client,
+                ..BlockedRequest::default()
+            }),
+        );
         forwarding
             .transactions
             .blocked
             .lock()
-            .insert(id, Arc::clone(&ready));
+            .insert(id, Arc::clone(&request));
         Self {
             forwarding,
             id,
-            ready,
+            request,
             groups: Vec::new(),
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! Must not know: clients, scripts, the protocol.
 
+mod elements;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -10,14 +11,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_cluster_transactions::{GroupId, Mode};
 use holdfast_commands::key_positions::{KeyRefs, key_positions, needs_all_shards};
+use holdfast_commands::spec::Merge;
 use holdfast_commands::spec::{Flags, Split};
-use holdfast_commands::split::{used_keys, with_keys};
+use holdfast_commands::split::{key_names, used_keys, with_keys};
+use holdfast_engine::transactions::hold_mode;
+
 use holdfast_engine::registry::CommandEntry;
 use holdfast_resp::{Frame, OwnedFrame, Reply, decode_value};
 
+pub(super) use self::elements::ElementRun;
 use super::attempt::{Attempt, Planned, Stop, invalid_reply, owner};
 use super::messages::{Call, Caller, Commands, Event, Key, Outcome, Step, Wait};
-use crate::merge::Merge;
+use crate::merge;
 use crate::placement::{self, Placement};
 
 /// The effects of a key are replaced by its value when there are this many, unless the value is much larger.
@@ -84,7 +89,7 @@ impl<'a> Command<'a> {
         Call {
             command,
             caller: self.caller,
-            patterns: Vec::new(),
+
             exports: Vec::new(),
             max_export_bytes: None,
             last_slot: None,
@@ -97,13 +102,8 @@ impl<'a> Command<'a> {
             .collect()
     }
 
-    /// A write holds even its sources exclusively, because it removes those that have expired.
     fn mode(&self, may_change: bool) -> Mode {
-        if may_change || self.is_exclusive || self.entry.is(Flags::WRITE) {
-            Mode::Exclusive
-        } else {
-            Mode::Shared
-        }
+        hold_mode(self.entry, may_change || self.is_exclusive)
     }
 
     /// Returns the command with only the keys at the indexes `kept`.
@@ -129,6 +129,8 @@ impl From<Vec<u8>> for Answer {
 impl Attempt<'_> {
     /// Runs commands in order. They share a round as long as none needs the result of another.
     pub(super) async fn run(&mut self, commands: &[Command<'_>]) -> Result<Vec<Answer>, Stop> {
+        let count_keys = |command: &Command<'_>| key_names(command.entry.spec, &command.frame()).count();
+        self.check_key_count(commands.iter().map(count_keys).sum())?;
         let (mut answers, mut batch) = (Vec::new(), Batch::default());
         for command in commands {
             let uses_all_keys = command.entry.uses_all_keys();
@@ -258,15 +260,18 @@ impl Attempt<'_> {
             ),
             Split::Streams | Split::Never | Split::MoveElements | Split::MoveMember => return Ok(None),
         };
-        let steps = parts.iter().map(|kept| {
-            let own = kept.iter().map(|at| keys[*at].clone()).collect();
-            step(
-                places[kept[0]].group,
-                command.call(command.with_keys(&refs, kept)),
-                own,
-            )
-        });
-        Ok(Some((steps.collect(), combine)))
+        // Each part repeats the arguments that are not keys.
+        let (mut steps, mut bytes) = (Vec::new(), 0);
+        for kept in &parts {
+            let (own, part) = (
+                kept.iter().map(|at| keys[*at].clone()).collect(),
+                command.with_keys(&refs, kept),
+            );
+            bytes += part.bytes.len() + size_of::<Planned>();
+            self.check_size(bytes)?;
+            steps.push(step(places[kept[0]].group, command.call(part), own));
+        }
+        Ok(Some((steps, combine)))
     }
 
     /// Plans a command such as KEYS or SCAN. Returns `None` for a flush.
@@ -284,7 +289,7 @@ impl Attempt<'_> {
         };
         Ok(
             match (
-                Placement::of(command.entry),
+                Placement::of(command.entry, &command.frame()),
                 placement::first_slot(command.entry, &command.frame()),
             ) {
                 _ if command.entry.is(Flags::WRITE) => None,
@@ -364,9 +369,11 @@ impl Combine {
         Some(match (self, error) {
             (Self::Only, _) => (answer_of(first), all),
             (Self::Merge(merge), _) => (
-                merge
-                    .apply(outcomes.iter().map(|outcome| outcome.reply.to_vec()).collect())
-                    .into(),
+                merge::apply(
+                    merge,
+                    outcomes.iter().map(|outcome| outcome.reply.to_vec()).collect(),
+                )
+                .into(),
                 all,
             ),
             (Self::FirstReady { is_resumed }, _) => {

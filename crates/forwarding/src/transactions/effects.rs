@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use holdfast_cluster_transactions::GroupId;
 
+use super::commands::ElementRun;
 use super::messages::{Commands, CommitPart, Event, Key};
 
 #[derive(Default)]
@@ -18,6 +19,8 @@ pub(super) struct Effects {
     /// The length of `list` at each flush, and its database, or `None` for all.
     flushes: Vec<(usize, Option<u32>)>,
     events: Vec<(GroupId, Event)>,
+    /// The keys whose latest effects each changed only some elements. Any other effect on a key removes it.
+    pub element_runs: HashMap<Key, ElementRun>,
     /// The size of the commands in `list`.
     pub bytes: usize,
 }
@@ -34,6 +37,7 @@ impl Effects {
         if !commands.is_empty() {
             self.bytes += size(&commands);
             for key in &keys {
+                self.element_runs.remove(key);
                 self.by_key.entry(key.clone()).or_default().push(self.list.len());
             }
             self.list.push(Some(Effect {
@@ -51,11 +55,17 @@ impl Effects {
 
     /// Notes that the next effects empty a database, or all.
     pub(super) fn note_flush(&mut self, db: Option<u32>) {
+        self.element_runs.clear();
         self.flushes.push((self.list.len(), db));
     }
 
     pub(super) fn has_flushed(&self) -> bool {
         !self.flushes.is_empty()
+    }
+
+    /// Returns the number of effects that use a key.
+    pub(super) fn count(&self, key: &Key) -> usize {
+        self.by_key.get(key).map_or(0, Vec::len)
     }
 
     /// Returns the size of a key's effects, if there are at least `count` and they use no other key.

@@ -7,15 +7,14 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_cluster_transactions::{GroupId, Message, TransactionId};
+use holdfast_commands::ctx::{KeyWait, TimeoutReply};
 use holdfast_engine::registry::{CommandEntry, Registry, Run};
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, OwnedFrame, encode_command};
 use holdfast_storage::effects::{self, Class, KeyEvent};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-/// The error with which a participant reports that a watched key has changed. No client sees it.
-pub(super) const WATCHED_KEY_CHANGED: &[u8] = b"watched key changed";
 
 /// Maximum number of different event names that other nodes may send.
 const MAX_EVENT_NAMES: usize = 1024;
@@ -34,6 +33,9 @@ pub(crate) enum Body {
     Wait(u64, Vec<Commands>),
     Ready(u64),
     EndWait(u64),
+    /// Asks the owner of slot 0 to publish messages. It answers with [`Body::Published`] and the same number.
+    Publish(u64, Vec<OutgoingMessage>),
+    Published(u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -58,6 +60,8 @@ pub(super) struct ReadPart {
     pub new_keys: Vec<Key>,
     /// The effects that the steps must see.
     pub replay: Vec<Commands>,
+    /// The size of the outcomes for which the coordinator has room, in bytes.
+    pub max_reply_bytes: usize,
     pub steps: Vec<Step>,
 }
 
@@ -75,6 +79,8 @@ pub(super) enum Step {
     },
     /// Returns the keys that the value links to, in [`Outcome::links`].
     Links(Key),
+    /// Returns the number of elements in the value, in [`Outcome::elements`].
+    Count(Key),
     /// Only checks that the node could run the command now.
     Admit(Call),
     Run(Call),
@@ -84,8 +90,6 @@ pub(super) enum Step {
 pub(super) struct Call {
     pub command: Commands,
     pub caller: Caller,
-    /// The keys that SORT reads without naming them.
-    pub patterns: Vec<Bytes>,
     /// The keys to export if the command has an effect.
     pub exports: Vec<Key>,
     /// If set, a value of more bytes is not exported, and that is no error.
@@ -107,6 +111,8 @@ pub(crate) struct Caller {
     pub may_block: bool,
     pub in_script: bool,
     pub ignores_maxmemory: bool,
+    /// True if the command may take an element that is promised to a blocked client, as that client does.
+    pub ignores_promises: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -114,7 +120,19 @@ pub(super) struct ReadResult {
     pub now_ms: i64,
     /// Those of [`ReadPart::new_keys`] that have expired since `now_ms`, or that have expired elements.
     pub expired: Vec<Key>,
+    /// The time until the first of the steps' live keys expires, in ms.
+    pub valid_for_ms: Option<u64>,
     pub outcomes: Vec<Outcome>,
+}
+
+/// Why a participant has no [`ReadResult`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Rejection {
+    WatchedKeyChanged,
+    /// A command may remove an element that is promised to a blocked client.
+    Promised,
+    /// The request fails with this error reply.
+    Error(String),
 }
 
 /// The result of a [`Step`].
@@ -126,6 +144,7 @@ pub(super) struct Outcome {
     pub exported: Vec<Commands>,
     pub events: Vec<Event>,
     pub links: Vec<Box<[u8]>>,
+    pub elements: usize,
     pub wait: Option<Wait>,
 }
 
@@ -143,6 +162,8 @@ pub(super) struct CommitPart {
     pub effects: Vec<Commands>,
     pub events: Vec<Event>,
     pub receipts: Vec<Bytes>,
+    /// The Pub/Sub messages.
+    pub messages: Vec<OutgoingMessage>,
     /// The client whose request this is, unless several were merged.
     pub client: Option<u64>,
 }
@@ -239,6 +260,16 @@ impl Outcome {
     }
 }
 
+impl From<KeyWait> for Wait {
+    fn from(wait: KeyWait) -> Self {
+        Self {
+            timeout_ms: wait.timeout_ms,
+            times_out_as_array: wait.on_timeout == TimeoutReply::NullArray,
+            resolved: wait.resolved,
+        }
+    }
+}
+
 impl From<KeyEvent> for Event {
     fn from(event: KeyEvent) -> Self {
         Self {
@@ -251,6 +282,13 @@ impl From<KeyEvent> for Event {
 }
 
 impl Event {
+    /// Returns `true` for the events that say that a key was created or removed.
+    pub(super) fn is_about_existence(&self) -> bool {
+        [effects::Event::NEW, effects::Event::DEL]
+            .iter()
+            .any(|event| event.1 == self.name)
+    }
+
     pub(super) fn is_miss(&self) -> bool {
         self.class == Class::KeyMiss as u16
     }

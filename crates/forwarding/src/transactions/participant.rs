@@ -4,38 +4,39 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
-use holdfast_base_notify::{Notifier, Subscription};
+use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_cluster_transactions::{Job, Record};
-use holdfast_commands::ctx::TimeoutReply;
+use holdfast_commands::ctx::Port;
 use holdfast_commands::spec::Flags;
-use holdfast_commands::split::used_keys;
+use holdfast_commands::split::{key_names, used_keys};
 use holdfast_engine::admission::{Denial, Moment, Requester, admit};
 use holdfast_engine::client::Client;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::transactions::Tenure;
 use holdfast_engine::transactions::tentative::{self, Commit, DataCommand, RunOptions, Tentative};
-use holdfast_engine::wait::WaitReason;
+use holdfast_engine::wait::{Wait, WaitReason};
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{execute, locking};
 use holdfast_resp::{ModuleStyle, OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::slot::key_slot;
+use tokio::sync::mpsc;
 
-use super::messages::{
-    Call, Commands, CommitPart, Key, Outcome, ReadPart, ReadResult, Step, WATCHED_KEY_CHANGED, Wait,
-};
+use super::messages::{Call, Commands, CommitPart, Key, Outcome, ReadPart, ReadResult, Rejection, Step};
 use super::service::internal_client;
-use super::{MAX_BYTES, with_worker};
+use super::{MAX_BYTES, max_request_bytes, with_worker};
 use crate::{Forwarding, wire};
 
-/// A part that has to wait tries again after this time, even if nothing wakes it.
-const MAX_SLEEP: Duration = Duration::from_millis(50);
+/// Interval between attempts to commit a part whose value cannot be read from disk, in ms.
+const READ_RETRY_MS: u64 = 50;
+
+const INVALID_PART: &str = "ERR A node has sent an invalid request. The request has had no effect";
 
 pub(super) const TOO_LARGE: &str = "ERR The request is too large to run over several shards, or too many such requests are \
-    running. It has had no effect. Hash tags keep keys on one shard";
+    running. It has had no effect. Hash tags keep keys on one shard. The limit follows the memory beside maxmemory";
 
 /// The participant of one term.
 pub(super) struct Participant {
@@ -46,8 +47,11 @@ pub(super) struct Participant {
     written_to: AtomicU64,
 }
 
-/// The reason of a part's latest wait, and its place in that reason's queue.
-type QueuePlace = Option<(WaitReason, Subscription<Arc<Notifier>>)>;
+/// Why a [`ReadPart`] has no result.
+enum ReadError {
+    Wait(Wait),
+    Rejected(Rejection),
+}
 
 /// A decoded command with its database.
 type Decoded = (u32, &'static CommandEntry, OwnedFrame);
@@ -67,10 +71,10 @@ impl Participant {
         self.forwarding.engine.tenure() == Some(self.tenure)
     }
 
-    /// Returns `false` while a replica may be taking over. It would lack what this node logs.
+    /// Returns `false` while a record could be lost: a replica may be taking over, or the last snapshot has begun.
     pub(super) fn may_log(&self) -> bool {
-        let routing = &self.forwarding.cluster.routing;
-        !routing.is_sealed() && routing.plane().is_lease_valid()
+        let Forwarding { engine, cluster, .. } = &*self.forwarding;
+        !engine.write_stops.is_log_closed() && cluster.plane().is_lease_valid()
     }
 
     pub(super) fn written_to(&self) -> u64 {
@@ -86,22 +90,26 @@ impl Participant {
     pub(super) async fn read(self: Arc<Self>, job: Job, part: Bytes) {
         let engine = &self.forwarding.engine;
         let deadline = Instant::now() + engine.config.cluster_transaction_timeout();
-        let mut place = None;
-        let result = loop {
+        let result = match postcard::from_bytes(&part) {
             // A ticket has an empty part.
-            let Ok(part) = postcard::from_bytes(&part) else {
-                break Ok(Bytes::new());
-            };
-            match with_worker(|w| self.try_read(&part, w)) {
-                Ok(result) if result.len() > MAX_BYTES => break Err(TOO_LARGE.into()),
-                Ok(result) => break Ok(result.into()),
-                // The coordinator ends the request by then.
-                Err(Denial::Wait(_)) if Instant::now() > deadline || !self.is_current() => return,
-                Err(Denial::Wait(wait)) => self.sleep(&mut place, wait.reason, wait.timeout_ms).await,
-                Err(denial) => break Err(denial.into_text().into()),
+            _ if part.is_empty() => Some(Ok(Vec::new())),
+            Ok(part) => {
+                let attempt = || match with_worker(|w| self.try_read(&part, w)) {
+                    Ok(result) => Ok(Ok(result)),
+                    Err(ReadError::Rejected(rejection)) => Ok(Err(rejection)),
+                    Err(ReadError::Wait(wait)) => Err(wait),
+                };
+                engine.retry_until(Some(deadline), attempt).await
             }
+            Err(_) => Some(Err(Rejection::Error(INVALID_PART.to_owned()))),
         };
-        engine.transactions.input(|primary| primary.finish(job, result));
+        // Without a result, the coordinator ends the request.
+        if let Some(result) = result {
+            let result = result
+                .map(Bytes::from)
+                .map_err(|rejection| wire::encode(&rejection).into());
+            engine.transactions.input(|primary| primary.finish(job, result));
+        }
     }
 
     /// Applies a [`CommitPart`]. Nothing can refuse it. It waits during a pause, and while one of its values cannot be
@@ -134,8 +142,14 @@ impl Participant {
         let mut has_warned = false;
         let mut try_commit = |w: &mut Worker| {
             let mut locked = engine.keyspace.lock(&shards);
-            if !self.is_current() || !self.may_log() || (engine.is_paused() && !effects.is_empty()) {
-                return false;
+            if !self.is_current() {
+                return Ok(false);
+            }
+            if !self.may_log() {
+                return Err(WaitReason::Cluster.until_woken());
+            }
+            if let Some(wait) = engine.wait_for_pauses().filter(|_| !effects.is_empty()) {
+                return Err(wait);
             }
             if let Err(error) = tentative::commit(w, &mut locked, &mut commit) {
                 drop(locked);
@@ -146,74 +160,76 @@ impl Participant {
                          tier-dir or fail over. With tier-skip-unreadable yes, it loses the write to that key: {error}"
                     );
                 }
-                return false;
+                return Err(WaitReason::Cluster.at_most(READ_RETRY_MS));
             }
             self.note_written(w);
             drop(locked);
             // Serve the blocked clients before the next transaction gets the keys.
-            w.command.holder = Some(job.id);
-            let freed = engine.transactions.take_freed_waiters(w.command.holder);
+            let freed = engine.transactions.take_freed_waiters(Some(job.id));
             w.command.effects.ready.extend(freed);
-            execute::react(w);
-            w.command.holder = None;
-            true
+            w.with_context(|context| context.holder = Some(job.id), execute::react);
+            Ok(true)
         };
-        let mut place = None;
-        while !with_worker(&mut try_commit) {
-            if !self.is_current() {
-                return;
-            }
-            let reason = if engine.is_paused() {
-                WaitReason::Pause
-            } else {
-                WaitReason::Cluster
-            };
-            self.sleep(&mut place, reason, None).await;
+        if engine.retry_until(None, || with_worker(&mut try_commit)).await != Some(true) {
+            return;
         }
+        self.publish(part.messages).await;
         engine
             .transactions
             .input(|primary| primary.finish(job, Ok(Bytes::new())));
     }
 
-    /// Waits until the next attempt is due. The caller must keep `place` between attempts, because the first wait of a
-    /// new subscription returns at once.
-    async fn sleep(&self, place: &mut QueuePlace, reason: WaitReason, timeout_ms: Option<u64>) {
-        place.take_if(|(before, _)| *before != reason);
-        let notifier = self.forwarding.engine.waits.notifier(reason);
-        let (_, wakeups) = place.get_or_insert_with(|| (reason, Subscription::new(Arc::clone(notifier))));
-        let timeout = timeout_ms.map_or(MAX_SLEEP, |ms| MAX_SLEEP.min(Duration::from_millis(ms)));
-        let _either_is_fine = tokio::time::timeout(timeout, wakeups.changed()).await;
+    /// Publishes the messages of a part that has committed.
+    async fn publish(&self, messages: Vec<OutgoingMessage>) {
+        if messages.is_empty() {
+            return;
+        }
+        let (author, mut published) = mpsc::channel::<()>(1);
+        for message in messages {
+            match !message.is_sharded && self.forwarding.publishes_elsewhere() {
+                true => self
+                    .forwarding
+                    .publish_in_order(message, true, Box::new(author.clone())),
+                false => self.forwarding.cluster.publish(message),
+            }
+        }
+        drop(author);
+        published.recv().await;
     }
 
     /// Returns the encoded result.
-    fn try_read(&self, part: &ReadPart, w: &mut Worker) -> Result<Vec<u8>, Denial> {
+    fn try_read(&self, part: &ReadPart, w: &mut Worker) -> Result<Vec<u8>, ReadError> {
         let engine = &self.forwarding.engine;
         let mut replay = Vec::new();
         for effect in &part.replay {
             replay.extend(self.decode(effect)?);
         }
-        let (mut calls, mut keys) = (Vec::new(), Vec::from_iter(&part.new_keys));
+        let (mut calls, mut keys, mut respects_promises) =
+            (Vec::new(), Vec::from_iter(&part.new_keys), false);
         for step in &part.steps {
             match step {
-                Step::Watch { key, .. } | Step::Export { key, .. } | Step::Links(key) => keys.push(key),
+                Step::Watch { key, .. } | Step::Export { key, .. } | Step::Links(key) | Step::Count(key) => {
+                    keys.push(key)
+                }
                 Step::Admit(call) => drop(self.admit(call, w)?),
                 Step::Run(call) => {
                     keys.extend(&call.exports);
+                    respects_promises |= !call.caller.ignores_promises;
                     calls.push(self.admit(call, w)?);
                 }
             }
         }
         if keys.iter().any(|key| key.db >= engine.keyspace.databases()) {
-            return Err("ERR DB index is out of range".into());
+            return Err("ERR DB index is out of range".to_owned().into());
         }
-        let shards = self.shards_of(replay.iter().chain(calls.iter().flatten()), keys.into_iter());
+        let shards = self.shards_of(replay.iter().chain(calls.iter().flatten()), keys.iter().copied());
         let busy = &engine.scripts.busy;
         let mut locked = engine
             .keyspace
             .lock_unless(&shards, &busy.flag)
-            .ok_or_else(|| busy.text_now())?;
+            .ok_or_else(|| busy.text_now().to_owned())?;
         if !self.is_current() {
-            return Err(Denial::Wait(WaitReason::Cluster.until_woken()));
+            return Err(ReadError::Wait(WaitReason::Cluster.until_woken()));
         }
         w.read_clocks();
         let real_ms = w.now_ms;
@@ -225,22 +241,45 @@ impl Participant {
             .iter()
             .any(|step| self.has_changed(step, &locked, w.now_ms))
         {
-            return Err(String::from_utf8_lossy(WATCHED_KEY_CHANGED).into_owned().into());
+            return Err(ReadError::Rejected(Rejection::WatchedKeyChanged));
         }
-        let (now_ms, limits) = (w.now_ms, w.settings.limits);
-        let outer = std::mem::take(&mut w.reply);
-        w.settings.limits.cluster = false;
-        let outcomes = tentative::run(w, &mut locked, |tentative| {
+        if respects_promises
+            && calls
+                .iter()
+                .flatten()
+                .any(|call| tentative::would_overtake_waiter(w, borrow(call)))
+        {
+            return Err(ReadError::Rejected(Rejection::Promised));
+        }
+        let now_ms = w.now_ms;
+        let called =
+            calls.iter().flatten().map(borrow).flat_map(|call| {
+                used_keys(call.entry.spec, &call.frame, call.db, engine.keyspace.databases())
+            });
+        let used = called
+            .map(|key| (key.db, key.name))
+            .chain(keys.iter().map(|key| (key.db, &key.name[..])));
+        let first_expiry_ms = used
+            .filter_map(|(db, name)| locked.stored_expiry_ms(db, name))
+            .filter(|at_ms| *at_ms > now_ms)
+            .min();
+        let valid_for_ms = first_expiry_ms.map(|at_ms| at_ms.saturating_sub(real_ms).max(0).unsigned_abs());
+        let run_steps = |tentative: &mut Tentative<'_, '_>| {
             tentative.w.serve(&self.client);
             replay
                 .iter()
                 .try_for_each(|effect| tentative.replay(borrow(effect)))?;
             let (mut calls, mut bytes) = (calls.iter(), 0);
+            let max_bytes = part.max_reply_bytes.min(max_request_bytes());
             let run_step = |step: &Step| {
                 let outcome = match step {
                     Step::Watch { .. } | Step::Admit(_) => Outcome::default(),
                     Step::Links(key) => Outcome {
                         links: tentative.links(key.db, &key.name),
+                        ..Outcome::default()
+                    },
+                    Step::Count(key) => Outcome {
+                        elements: tentative.elements(key.db, &key.name),
                         ..Outcome::default()
                     },
                     Step::Export { key, tracker } => {
@@ -251,13 +290,16 @@ impl Participant {
                             ..Outcome::default()
                         }
                     }
-                    Step::Run(call) => {
-                        self.run(tentative, call, calls.next().expect("each call is decoded"))?
-                    }
+                    Step::Run(call) => self.run(
+                        tentative,
+                        call,
+                        calls.next().expect("each call is decoded"),
+                        max_bytes,
+                    )?,
                 };
                 let commands = outcome.effects.iter().chain(&outcome.exported);
                 bytes += outcome.reply.len() + commands.map(|commands| commands.bytes.len()).sum::<usize>();
-                if bytes > MAX_BYTES {
+                if bytes > max_bytes {
                     Err(TOO_LARGE.to_owned())
                 } else {
                     Ok(outcome)
@@ -267,15 +309,20 @@ impl Participant {
                 .iter()
                 .map(run_step)
                 .collect::<Result<Vec<_>, String>>()
-        });
-        (w.reply, w.settings.limits) = (outer, limits);
+        };
+        let (outcomes, _) = w.with_reply(Reply::default(), |w| tentative::run(w, &mut locked, run_steps));
         drop(locked);
         execute::react(w);
-        Ok(wire::encode(&ReadResult {
+        let result = wire::encode(&ReadResult {
             now_ms,
+            valid_for_ms,
             expired,
             outcomes: outcomes?,
-        }))
+        });
+        match result.len() > MAX_BYTES {
+            true => Err(TOO_LARGE.to_owned().into()),
+            false => Ok(result),
+        }
     }
 
     /// Decodes a call, and checks that this node can run it now. The inner error is the reply to that call alone.
@@ -302,6 +349,7 @@ impl Participant {
         tentative: &mut Tentative<'_, '_>,
         call: &Call,
         decoded: &Result<Decoded, String>,
+        max_bytes: usize,
     ) -> Result<Outcome, String> {
         let (caller, w) = (call.caller, &mut *tentative.w);
         w.reply = Reply::new(
@@ -312,13 +360,13 @@ impl Participant {
                 Proto::Resp2
             },
         );
-        w.reply.set_limit(MAX_BYTES);
+        w.reply.set_limit(max_bytes);
         w.reply.library_style = if caller.is_valkey_library {
             ModuleStyle::Valkey
         } else {
             ModuleStyle::Redis
         };
-        w.settings.limits.scan_last_slot = call.last_slot;
+
         let command = match decoded {
             Ok(decoded) => borrow(decoded),
             Err(error) => {
@@ -334,15 +382,22 @@ impl Participant {
             may_block: caller.may_block,
             no_touch: caller.no_touch,
             in_script: caller.in_script,
+            port: call
+                .last_slot
+                .map_or(Port::STANDALONE, |last_scanned_slot| Port::Standalone {
+                    last_scanned_slot,
+                }),
         };
-        let patterns: Vec<&[u8]> = call.patterns.iter().map(|key| &key[..]).collect();
-        let attempted = tentative.run(command, &patterns, options)?;
+        let attempted = tentative.run(command, options)?;
         if tentative.w.reply.take_truncated() {
             return Err(TOO_LARGE.to_owned());
         }
         if caller.is_tracked && command.entry.is(Flags::READONLY) {
-            let keys = used_keys(command.entry.spec, &command.frame, command.db, u32::MAX);
-            self.track(Some(caller.client), keys.iter().map(|key| key.name), tentative.w);
+            self.track(
+                Some(caller.client),
+                key_names(command.entry.spec, &command.frame),
+                tentative.w,
+            );
         }
         let mut exported = Vec::new();
         for key in call.exports.iter().filter(|_| !attempted.effects.is_empty()) {
@@ -360,11 +415,8 @@ impl Participant {
             exported,
             events: attempted.events.into_iter().map(Into::into).collect(),
             links: Vec::new(),
-            wait: attempted.wait.map(|wait| Wait {
-                timeout_ms: wait.timeout_ms,
-                times_out_as_array: wait.on_timeout == TimeoutReply::NullArray,
-                resolved: wait.resolved,
-            }),
+            elements: 0,
+            wait: attempted.wait.map(Into::into),
         })
     }
 
@@ -397,11 +449,9 @@ impl Participant {
 
     /// Returns the guest of the client with this id, or else the client itself if this is its entry node.
     fn find_client(&self, id: u64) -> Option<Arc<Client>> {
-        let guest = self.forwarding.guests.lock().get(&id).cloned().flatten();
         self.forwarding
-            .engine
-            .clients
-            .get(guest.map_or(id, |(own_id, _)| own_id))
+            .guest_of(id)
+            .or_else(|| self.forwarding.engine.clients.get(id))
     }
 
     fn decode_commit(&self, part: &[u8]) -> Result<(CommitPart, Vec<Decoded>), String> {
@@ -438,6 +488,21 @@ impl Participant {
     }
 }
 
+impl From<String> for ReadError {
+    fn from(error: String) -> Self {
+        Self::Rejected(Rejection::Error(error))
+    }
+}
+
+impl From<Denial> for ReadError {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Wait(wait) => Self::Wait(wait),
+            Denial::Error(_) | Denial::Redirect(_) | Denial::StillHeld => denial.into_text().into(),
+        }
+    }
+}
+
 /// Returns `true` if a key or one of its elements may be live at `from_ms`, and expired at `to_ms`.
 fn has_expired_between(locked: &Locked<'_>, key: &Key, from_ms: i64, to_ms: i64) -> bool {
     let hash = locked.keyspace().hash(&key.name);
@@ -461,7 +526,7 @@ fn export(
     let bytes = tentative.estimated_bytes(key.db, &key.name);
     match max_bytes {
         Some(max_bytes) if bytes > max_bytes => Ok(None),
-        None if bytes > 2 * MAX_BYTES => Err(TOO_LARGE.to_owned()),
+        None if bytes > 2 * max_request_bytes() => Err(TOO_LARGE.to_owned()),
         Some(_) | None => {
             let bytes = tentative.export(key.db, &key.name)?.into();
             Ok(Some(Commands { db: key.db, bytes }))

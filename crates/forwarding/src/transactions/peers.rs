@@ -50,15 +50,25 @@ impl Peers {
         }
     }
 
-    /// Sends what the channels accept. Keeps the messages for a link that is being opened.
-    pub(super) fn flush(&mut self, forwarding: &Arc<Forwarding>, lane: usize, cx: &mut Context<'_>) {
+    /// Sends what the channels accept. Keeps the messages for a link that is being opened. Returns the nodes whose
+    /// messages were dropped, because they cannot be reached.
+    pub(super) fn flush(
+        &mut self,
+        forwarding: &Arc<Forwarding>,
+        lane: usize,
+        cx: &mut Context<'_>,
+    ) -> Vec<NodeId> {
+        let mut unreachable = Vec::new();
         self.outbound.retain(|node, (channel, output)| {
             let channel = match channel {
                 Some(channel) => channel,
                 None => match links::get(forwarding, *node, lane) {
                     Ok(link) => channel.insert(link.open(&[])),
                     Err(NoLink::Connecting) => return true,
-                    Err(NoLink::Failed(_)) => return false,
+                    Err(NoLink::Failed(_)) => {
+                        unreachable.push(*node);
+                        return false;
+                    }
                 },
             };
             while !output.unread().is_empty() {
@@ -70,6 +80,7 @@ impl Peers {
             }
             true
         });
+        unreachable
     }
 
     /// Returns the messages that have arrived. Closes a channel that has sent an invalid one.

@@ -1,20 +1,23 @@
 //! Runs a guest's request as a transaction, until it has an answer.
 //!
 //! A transaction keeps its keys for several round trips, so those on a hot key would be slow one after the other. While
-//! one runs, the requests with the same first key therefore wait, and then share the next transaction.
+//! one runs, the requests with the same first key and shards therefore wait, and then share the next transaction.
 //!
 //! Must not know: guests, how a command is split.
 
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_base_threads::event_loop;
+use holdfast_cluster_state::state::View;
 use holdfast_cluster_transactions::{Failure, Mode};
-use holdfast_commands::spec::LogRole;
+use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_commands::split::used_keys;
+use holdfast_engine::blocking::MAX_PROMISE_MS;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::receipts::PendingReceipt;
 use holdfast_engine::registry::{CommandEntry, Run};
@@ -22,16 +25,18 @@ use holdfast_engine::session::Session;
 use holdfast_engine::transactions::protocol::Request;
 use holdfast_engine::wait::WaitReason;
 use holdfast_resp::{OwnedFrame, Reply, parse_i64};
+use holdfast_storage::slot::key_slot;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use super::attempt::EarlierAttempts;
 pub(crate) use super::attempt::Stop;
 use super::attempt::{Attempt, Planned};
 pub(crate) use super::blocked::run_blocking;
 use super::commands::Command;
+use super::count;
 use super::messages::{Caller, Key, Step, Wait};
-use super::{count, with_worker};
 use crate::Forwarding;
 
 /// Maximum number of requests in one transaction.
@@ -40,6 +45,12 @@ const MAX_MERGED_REQUESTS: usize = 256;
 const MAX_MERGED_REQUEST_BYTES: usize = 16 << 10;
 /// How long a request waits for the protocol to start on a node that has just become a primary.
 const TERM_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A script that reads the time before it has all its keys runs again with them, at most this many times. It may name its
+/// keys after the time, and then never has them in advance.
+const MAX_RERUNS_FOR_TIME: usize = 2;
+/// Interval between attempts of a request that must not overtake a blocked client.
+const PROMISE_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A receipt has this in place of the reply to a command that runs after the commit.
 const LOST_REPLY: &str =
@@ -80,8 +91,23 @@ pub(super) type Backlog = VecDeque<Waiting>;
 pub(super) type Waiting = (Arc<Job>, oneshot::Sender<Result<Done, Stop>>);
 
 /// Runs a job once. The caller must not drop the future, because the job may still commit.
-pub(crate) async fn run(forwarding: &Arc<Forwarding>, job: Arc<Job>) -> Result<Done, Stop> {
-    let Some(key) = job.merge_key() else {
+pub(crate) async fn run(forwarding: &Arc<Forwarding>, mut job: Arc<Job>) -> Result<Done, Stop> {
+    let began = Instant::now();
+    loop {
+        match run_or_merge(forwarding, Arc::clone(&job)).await {
+            // It must not keep its keys meanwhile, because the blocked client needs them. No event tells this node when that
+            // client has been served.
+            Err(Stop::Promised) => tokio::time::sleep(PROMISE_RETRY_INTERVAL).await,
+            result => return result,
+        }
+        if began.elapsed() > Duration::from_millis(MAX_PROMISE_MS.unsigned_abs()) {
+            Arc::make_mut(&mut job).caller.ignores_promises = true;
+        }
+    }
+}
+
+async fn run_or_merge(forwarding: &Arc<Forwarding>, job: Arc<Job>) -> Result<Done, Stop> {
+    let Some(key) = job.merge_key(&forwarding.cluster.view()) else {
         return run_alone(forwarding, job).await;
     };
     let (sender, result) = oneshot::channel();
@@ -99,7 +125,7 @@ async fn run_alone(forwarding: &Arc<Forwarding>, job: Arc<Job>) -> Result<Done, 
     let result = transact(forwarding, &[job]).await;
     count(
         &forwarding.transactions.counters.failed,
-        matches!(result, Err(Stop::Error(_))).into(),
+        matches!(result, Err(Stop::Error(_) | Stop::TimedOut(_))).into(),
     );
     result?.pop().ok_or(Stop::Lost)
 }
@@ -125,14 +151,17 @@ async fn run_backlog(forwarding: Arc<Forwarding>, key: Bytes) {
                     .for_each(|(sender, done)| drop(sender.send(Ok(done))));
             }
             // The error may concern only one of the jobs.
-            Err(Stop::Error(_)) if jobs.len() > 1 => {
+            Err(Stop::Error(_) | Stop::TimedOut(_) | Stop::Promised) if jobs.len() > 1 => {
                 for (job, sender) in jobs.into_iter().zip(senders) {
                     let forwarding = Arc::clone(&forwarding);
                     event_loop::spawn(async move { drop(sender.send(run_alone(&forwarding, job).await)) });
                 }
             }
             Err(stop) => {
-                count(&counters.failed, matches!(stop, Stop::Error(_)).into());
+                count(
+                    &counters.failed,
+                    matches!(stop, Stop::Error(_) | Stop::TimedOut(_)).into(),
+                );
                 senders
                     .into_iter()
                     .for_each(|sender| drop(sender.send(Err(stop.clone()))));
@@ -156,14 +185,16 @@ async fn transact(forwarding: &Arc<Forwarding>, jobs: &[Arc<Job>]) -> Result<Vec
         .ok(),
         false => None,
     };
-    let term_changed = engine.waits.notifier(WaitReason::Cluster);
-    let begun = tokio::time::timeout(TERM_TIMEOUT, term_changed.until(|| Request::begin(engine)));
-    let mut request = begun.await.map_err(|_| Stop::Lost)??;
-    let mut expiring = Vec::new();
+    let begin = || Request::begin(engine).ok_or(WaitReason::Cluster.until_woken());
+    let begun = engine
+        .retry_until(Some(Instant::now() + TERM_TIMEOUT), begin)
+        .await;
+    let mut request = begun.ok_or(Stop::Lost)??;
+    let mut earlier = EarlierAttempts::default();
     loop {
         let attempt = Attempt::new(
             &mut request,
-            &mut expiring,
+            &mut earlier,
             forwarding.cluster.view(),
             engine.keyspace.databases(),
         );
@@ -174,14 +205,11 @@ async fn transact(forwarding: &Arc<Forwarding>, jobs: &[Arc<Job>]) -> Result<Vec
     }
 }
 
-async fn try_jobs(
-    forwarding: &Forwarding,
-    mut attempt: Attempt<'_>,
-    jobs: &[Arc<Job>],
-) -> Result<Vec<Done>, Stop> {
+/// Runs the commands of the jobs, without committing them.
+async fn run_jobs(attempt: &mut Attempt<'_>, jobs: &[Arc<Job>]) -> Result<Vec<Done>, Stop> {
     let mut results: Vec<Done> = jobs.iter().map(|_| Done::default()).collect();
     // The data commands that have not run yet, and the places of their replies.
-    let (mut commands, mut places, mut messages) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut commands, mut places) = (Vec::new(), Vec::new());
     for (number, job) in jobs.iter().enumerate() {
         for key in &job.watched {
             let step = Step::Watch {
@@ -204,19 +232,35 @@ async fn try_jobs(
                 commands.push(job.command(db, entry, frame));
                 places.push((number, at));
             } else if let Some(session) = job.stand_in.as_ref().filter(|_| runs_script(entry)) {
-                run_commands(&mut attempt, &mut commands, &mut places, &mut results).await?;
-                let (reply, publish) = attempt
+                run_commands(attempt, &mut commands, &mut places, &mut results).await?;
+                let reply = attempt
                     .run_script(session, (db, entry, frame), job.caller)
                     .await?;
                 attempt.count_reply(&reply)?;
                 results[number].replies[at] = Some(reply.into());
-                messages.extend(publish);
+            } else if let Some(frame) = frame.frame().filter(|_| entry.is(Flags::PUBLISHES)) {
+                results[number].replies[at] = Some(attempt.publish(db, entry, &frame)?);
             } else {
                 db = selected_db(entry, frame, attempt.databases).unwrap_or(db);
             }
         }
     }
-    run_commands(&mut attempt, &mut commands, &mut places, &mut results).await?;
+    run_commands(attempt, &mut commands, &mut places, &mut results).await?;
+    Ok(results)
+}
+
+async fn try_jobs(
+    forwarding: &Forwarding,
+    mut attempt: Attempt<'_>,
+    jobs: &[Arc<Job>],
+) -> Result<Vec<Done>, Stop> {
+    let mut results = run_jobs(&mut attempt, jobs).await?;
+    for _ in 0..MAX_RERUNS_FOR_TIME {
+        if attempt.has_outdated_time() {
+            attempt.start_over();
+            results = run_jobs(&mut attempt, jobs).await?;
+        }
+    }
     if jobs
         .iter()
         .any(|job| job.caller.may_block && job.cancelled.is_cancelled())
@@ -236,9 +280,6 @@ async fn try_jobs(
     let has_effects = attempt
         .commit(receipts.iter().flatten().cloned().collect(), client)
         .await?;
-    if !messages.is_empty() {
-        with_worker(|w| messages.into_iter().for_each(|publish| publish(w)));
-    }
     let counters = &forwarding.transactions.counters;
     count(
         if has_effects {
@@ -293,21 +334,34 @@ impl Job {
         }
     }
 
-    /// Returns the key by which the job may be merged. A job that only reads has no need. One that watches keys, runs a
-    /// script or uses all keys could make the others fail or wait.
-    fn merge_key(&self) -> Option<Bytes> {
+    /// Returns what the jobs with which this one may be merged have in common: the first key, and the node groups, because one
+    /// that is down must not delay jobs that do not need it. A job that only reads has no need. One that watches keys, runs a
+    /// script or uses all keys could make the others fail or wait, and they may be waiting for one that was blocked.
+    fn merge_key(&self, view: &View) -> Option<Bytes> {
         let entries = || self.commands.iter().map(|(entry, _)| entry);
         let bytes: usize = self.commands.iter().map(|(_, frame)| frame.memory()).sum();
         let is_simple = self.watched.is_empty()
             && self.stand_in.is_none()
+            && !self.is_resumed
             && !entries().any(|entry| entry.uses_all_keys());
         if !is_simple || bytes > MAX_MERGED_REQUEST_BYTES || !entries().any(|entry| entry.may_replicate()) {
             return None;
         }
-        self.commands.iter().find_map(|(entry, frame)| {
-            let keys = used_keys(entry.spec, &frame.frame()?, self.db, 0);
-            Some(Bytes::copy_from_slice(keys.first()?.name))
-        })
+        let frames = self
+            .commands
+            .iter()
+            .filter_map(|(entry, owned)| Some((entry.spec, owned.frame()?)));
+        let keys = Vec::from_iter(frames.flat_map(|(spec, frame)| used_keys(spec, &frame, self.db, 0)));
+        let owners = keys.iter().filter_map(|key| view.state.owner(key_slot(key.name)));
+        let groups = BTreeSet::from_iter(owners.map(|group| group.id.to_bytes()));
+        Some(
+            keys.first()?
+                .name
+                .iter()
+                .chain(groups.iter().flatten())
+                .copied()
+                .collect(),
+        )
     }
 
     fn encode_receipt(&self, done: &Done) -> Option<Bytes> {

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use holdfast_base_threads::jobs;
+use holdfast_commands::spec::Flags;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::scripting::remote::{RemoteCall, RemoteKeys};
 use holdfast_engine::session::Session;
-use holdfast_engine::worker::DeferredAction;
 use holdfast_resp::{OwnedFrame, Proto};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -33,13 +33,13 @@ impl RemoteKeys for Calls {
 }
 
 impl Attempt<'_> {
-    /// Runs a command such as EVAL in `session`. Returns its reply, and the actions that publish its messages.
+    /// Runs a command such as EVAL in `session`. Returns its reply.
     pub(super) async fn run_script(
         &mut self,
         session: &Arc<Mutex<Session>>,
         (db, entry, frame): (u32, &'static CommandEntry, &OwnedFrame),
         caller: Caller,
-    ) -> Result<(Vec<u8>, Vec<DeferredAction>), Stop> {
+    ) -> Result<Vec<u8>, Stop> {
         let (sender, mut calls) = mpsc::unbounded_channel();
         let (session, frame) = (Arc::clone(session), frame.clone());
         let script = jobs::blocking(move || {
@@ -53,7 +53,8 @@ impl Attempt<'_> {
         // Wait even after an error, so that the number of threads stays limited.
         let ended = script.await;
         served?;
-        ended.map_err(|error| Stop::Error(format!("ERR The script could not run: {error}")))
+        let ended = ended.map_err(|error| Stop::Error(format!("ERR The script could not run: {error}")))?;
+        ended.map_err(Stop::Error)
     }
 
     /// Runs the script's commands until it has ended.
@@ -68,6 +69,14 @@ impl Attempt<'_> {
                 interrupted = self.next_replies() => return Err(interrupted.err().unwrap_or_else(invalid_reply)),
             };
             let Some((call, reply)) = next else { return Ok(()) };
+            if call.has_read_time {
+                self.note_time();
+            }
+            if let Some(frame) = call.frame.frame().filter(|_| call.entry.is(Flags::PUBLISHES)) {
+                let _the_script_may_have_panicked =
+                    reply.send(self.publish(call.db, call.entry, &frame)?.into());
+                continue;
+            }
             let command = Command {
                 db: call.db,
                 entry: call.entry,
@@ -82,7 +91,7 @@ impl Attempt<'_> {
                 is_exclusive: call.may_write,
                 is_resumed: false,
             };
-            let answer = self.run(&[command]).await?.pop().ok_or_else(invalid_reply)?;
+            let answer = self.run_script_call(&command).await?;
             self.reply_bytes -= answer.reply.len(); // lua-memory-limit counts it
             let _the_script_may_have_panicked = reply.send(answer.reply.into());
         }

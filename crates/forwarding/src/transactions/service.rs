@@ -13,9 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_base_notify::{Notifier, Subscription};
 use holdfast_base_threads::event_loop;
-use holdfast_cluster_state::NodeGroupId;
+use holdfast_cluster_state::{NodeGroupId, NodeId};
 use holdfast_cluster_transactions::{Action, Barrier, GroupId, Limits, Message, Record, Step, Usage};
 use holdfast_engine::client::Client;
+use holdfast_engine::memory::Share;
 use holdfast_engine::transactions::Tenure;
 use holdfast_engine::transactions::tentative::{self, Commit};
 use holdfast_engine::wait::WaitReason;
@@ -23,12 +24,15 @@ use holdfast_engine::{Engine, execute};
 use tokio::sync::mpsc;
 use tokio::time::{Sleep, sleep};
 
+use super::attempt::owner;
 use super::messages::{Body, Envelope};
 use super::participant::Participant;
 use super::peers::Peers;
 use super::probes::{self, ProbeInput};
+use super::publishing::Publisher;
 use super::{Input, MAX_BYTES, with_worker};
 use crate::Forwarding;
+use crate::placement::{self, HOME_SLOT};
 
 /// The steps of a transaction, in order, as DEBUG EXIT-BEFORE names them.
 pub const STEPS: [&str; 9] = [
@@ -45,15 +49,18 @@ struct Service {
     forwarding: Arc<Forwarding>,
     lane: usize,
     inputs: mpsc::UnboundedReceiver<Input>,
-    /// The notifiers for inputs to the protocol, for roles, views and leases, and for new links.
-    changes: [Subscription<Arc<Notifier>>; 3],
+    /// The notifiers for inputs to the protocol, and for roles, views, leases and new links.
+    changes: [Subscription<Arc<Notifier>>; 2],
     peers: Peers,
+    publisher: Publisher,
     probes: mpsc::UnboundedSender<ProbeInput>,
     /// Stands for the service at the reply gate.
     gate_client: Arc<Client>,
     term: Option<Term>,
     /// `None` while the protocol is idle.
     tick: Option<Pin<Box<Sleep>>>,
+    /// The nodes that the cluster considered dead at the last tick. The link to a frozen node fails much later.
+    failed_nodes: Vec<NodeId>,
 }
 
 struct Term {
@@ -72,7 +79,6 @@ pub(crate) async fn run(forwarding: Arc<Forwarding>, inputs: mpsc::UnboundedRece
     let notifiers = [
         &engine.transactions.changed,
         engine.waits.notifier(WaitReason::Cluster),
-        &forwarding.links.attempted,
     ];
     let mut service = Service {
         forwarding: Arc::clone(&forwarding),
@@ -80,10 +86,12 @@ pub(crate) async fn run(forwarding: Arc<Forwarding>, inputs: mpsc::UnboundedRece
         inputs,
         changes: notifiers.map(|notifier| Subscription::new(Arc::clone(notifier))),
         peers: Peers::default(),
+        publisher: Publisher::default(),
         probes,
         gate_client: internal_client(&engine),
         term: None,
         tick: None,
+        failed_nodes: Vec::new(),
     };
     event_loop::spawn(probes::run(forwarding, probe_inputs));
     let serve = poll_fn(|cx| {
@@ -110,6 +118,12 @@ impl Service {
             match input {
                 Input::Accept(channel) => self.peers.accept(channel),
                 Input::Send(to, body) => self.send(to, body),
+                Input::Publish(publication) => self.publisher.push(
+                    publication,
+                    &self.forwarding.engine.gate,
+                    &self.gate_client,
+                    self.lane,
+                ),
             }
         }
         for envelope in self.peers.receive(cx) {
@@ -123,14 +137,25 @@ impl Service {
             self.tick();
         }
         while self.act() {}
+        if !self.publisher.is_idle()
+            && let Some((number, messages)) = self.publisher.poll(&self.forwarding, &self.gate_client)
+            && let Ok(home) = owner(&self.forwarding.cluster.view(), HOME_SLOT)
+        {
+            self.send(home, Body::Publish(number, messages));
+        }
         let transactions = &self.forwarding.engine.transactions;
+        if transactions.has_released() {
+            self.forwarding.engine.waits.wake(WaitReason::Release);
+        }
         let deferred = transactions.take_freed_waiters(None);
         if !deferred.is_empty() {
             let _fails_only_at_shutdown = self.probes.send(ProbeInput::Serve(deferred));
         }
         let usage = transactions.with_primary(|primary| primary.usage());
         let is_waiting = |term: &Term| !term.actions.is_empty() || !term.barriers.is_empty();
-        if usage.is_some_and(|usage| usage != Usage::default()) || self.term.as_ref().is_some_and(is_waiting)
+        if usage.is_some_and(|usage| usage != Usage::default())
+            || self.term.as_ref().is_some_and(is_waiting)
+            || !self.publisher.is_idle()
         {
             let tick = self
                 .tick
@@ -139,7 +164,23 @@ impl Service {
                 cx.waker().wake_by_ref();
             }
         }
-        self.peers.flush(&self.forwarding, self.lane, cx);
+        let unreachable = self.peers.flush(&self.forwarding, self.lane, cx);
+        for &node in unreachable.iter().chain(&self.failed_nodes) {
+            let view = self.forwarding.cluster.view();
+            if placement::home(&view) == Some(node) && unreachable.contains(&node) {
+                self.publisher.give_up(&self.forwarding);
+            }
+            if let Some(group) = view
+                .state
+                .node_group_of(node)
+                .filter(|group| group.primary == node)
+                && transactions
+                    .with_primary(|primary| primary.suspend_requests_for(GroupId(group.id.to_bytes())))
+                    == Some(true)
+            {
+                cx.waker().wake_by_ref();
+            }
+        }
     }
 
     /// Starts or ends the term.
@@ -174,6 +215,9 @@ impl Service {
     }
 
     fn tick(&mut self) {
+        self.failed_nodes = self.forwarding.cluster.plane().failed_nodes();
+        self.failed_nodes
+            .retain(|node| *node != self.forwarding.cluster.view().me);
         let engine = &self.forwarding.engine;
         // Nothing can be sent while an action waits, so repeated messages would only pile up.
         if self.term.as_ref().is_some_and(|term| term.actions.is_empty()) {
@@ -224,8 +268,15 @@ impl Service {
                 return blocked
                     .get(&wait)
                     .into_iter()
-                    .for_each(|ready| ready.notify_one());
+                    .for_each(|request| request.ready.notify_one());
             }
+            Body::Publish(number, messages) => {
+                messages
+                    .into_iter()
+                    .for_each(|message| self.forwarding.cluster.publish(message));
+                return self.send(from, Body::Published(number));
+            }
+            Body::Published(number) => return self.publisher.confirm(&self.forwarding, number),
             Body::Wait(wait, commands) => ProbeInput::Wait(from, wait, commands),
             Body::EndWait(wait) => ProbeInput::End(wait),
         };
@@ -372,7 +423,7 @@ fn limits(engine: &Engine) -> Limits {
         silence_ticks: SILENCE_MS / TICK_MS,
         coordinated: MAX_TRANSACTIONS,
         parts: MAX_TRANSACTIONS,
-        part_bytes: MAX_BYTES,
+        part_bytes: MAX_BYTES.min(engine.share(Share::Commands) as usize),
         gated: 4 * MAX_TRANSACTIONS,
     }
 }

@@ -295,7 +295,6 @@ pub fn load_parts(
     let last_annotation = loader.last_annotation.take().filter(|_| loader.failed == 0);
     let position = loader.position;
     drop(loader);
-    memory::publish();
     tracing::info!(
         "DB loaded from append only file: {:.3} seconds",
         began.elapsed().as_secs_f64()

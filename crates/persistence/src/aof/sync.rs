@@ -4,7 +4,6 @@ use std::io;
 use std::sync::mpsc::{Sender, SyncSender, sync_channel};
 use std::thread::Thread;
 
-use holdfast_engine::memory;
 use holdfast_persistence_files::aof::Increment;
 use holdfast_persistence_files::fs::SyncFile;
 
@@ -45,7 +44,6 @@ impl Syncer {
                     return;
                 }
                 asker.unpark();
-                memory::publish();
             }
         })?;
         Ok(Self {

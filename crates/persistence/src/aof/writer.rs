@@ -27,7 +27,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_config::Appendfsync;
-use holdfast_engine::memory;
 use holdfast_persistence_files::aof::{AofDir, AofDirError, Increment};
 use holdfast_persistence_files::fs::WriteFile;
 use holdfast_replication_log::{LogPosition, LogReader, OffsetGone};
@@ -523,7 +522,6 @@ impl Writer {
 
     fn publish_progress(&self) {
         self.persistence.aof.note_len(self.written.len);
-        memory::publish();
         self.persistence.aof.balance(&self.persistence);
     }
 

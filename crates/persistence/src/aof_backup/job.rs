@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_engine::memory;
 use holdfast_persistence_files::aof::Manifest;
 use holdfast_persistence_files::fs::{self, Fs, WriteFile};
 use holdfast_persistence_files::rdb::{self, Watcher};
@@ -53,7 +52,6 @@ pub(super) fn run(persistence: &Persistence, files: &BackupFiles) -> io::Result<
         .push(files.base.clone());
     while !in_progress(persistence)?.wants_seal {
         copier.copy_to(engine.log.end_offset())?;
-        memory::publish();
         backup.changed.wait_for(&mut backup.shared.lock(), COPY_INTERVAL);
     }
     let end = {
@@ -63,7 +61,6 @@ pub(super) fn run(persistence: &Persistence, files: &BackupFiles) -> io::Result<
     copier.copy_to(end)?;
     backup.shared.lock().reader = None;
     files.complete(copier.file.into_inner())?;
-    memory::publish();
 
     let (mut shared, sealed) = (advance(persistence, BackupPhase::Sealed)?, Instant::now());
     shared.status.sealed_s = engine.now_ms() / 1000;

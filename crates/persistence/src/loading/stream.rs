@@ -364,7 +364,6 @@ impl Shared<'_> {
             self.take(&batch, &mut inserter, &mut effects);
             batch.clear(2 * BATCH_BYTES);
             self.queue.give_back(batch);
-            memory::publish();
         }
         inserter.counts
     }

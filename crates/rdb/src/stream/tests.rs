@@ -91,12 +91,13 @@ fn released_entries_keep_their_order_and_are_validated() {
 #[test]
 fn entries_of_the_placeholder_consumer_load_as_released() {
     let mut stream = sample();
-    let group = stream.group_mut(b"group").unwrap();
+    let mut group = stream.group_mut(b"group").unwrap();
     let placeholder = group.create_consumer(b"", 0).unwrap();
     let ids = [StreamId::new(3, 6), StreamId::new(1, 2)];
     for (rank, id) in (0..).zip(ids) {
         group.assign(id, placeholder, rank, 1);
     }
+    drop(group);
     let again = restored(&written(&stream), Type::StreamListpacks2).unwrap();
     let group = again.group(b"group").unwrap();
     assert_eq!(group.in_claim_order(|pending| pending.owner.is_none()), ids);

@@ -65,8 +65,6 @@ pub(super) struct Staging {
     taken: Vec<(u64, Records)>,
     /// Empty records that keep their memory. There are at most two for each buffer that was open at the same time.
     spare: Vec<Records>,
-    /// The memory of the open buffers at the last merge, in bytes.
-    open_bytes: usize,
 }
 
 impl LogWriter {
@@ -174,10 +172,6 @@ impl Records {
         &self.bytes[from..self.merged_bytes]
     }
 
-    fn memory(&self) -> usize {
-        self.bytes.capacity() + self.runs.capacity() * size_of::<Range<u64>>()
-    }
-
     fn next_offset(&self) -> Option<u64> {
         self.runs.get(self.merged_runs).map(|run| run.start)
     }
@@ -195,7 +189,6 @@ impl Records {
 impl Staging {
     /// Takes the records out of all open buffers. If `close` is set, no writer can reserve offsets afterwards.
     pub(super) fn collect(&mut self, close: bool) {
-        self.open_bytes = 0;
         for buffer in &self.open {
             let mut buffer = buffer.lock();
             if close {
@@ -206,17 +199,10 @@ impl Staging {
                 let records = std::mem::replace(&mut buffer.records, empty);
                 self.taken.push((offset, records));
             }
-            self.open_bytes += buffer.records.memory();
         }
         if close {
             self.open.clear();
         }
-    }
-
-    /// Returns the memory of all buffers as of the last merge, in bytes.
-    pub(super) fn memory(&self) -> usize {
-        let taken = self.taken.iter().map(|(_, records)| records);
-        self.open_bytes + self.spare.iter().chain(taken).map(Records::memory).sum::<usize>()
     }
 
     /// Passes the collected bytes to `write` in the order of their offsets, from `offset` to the first gap.

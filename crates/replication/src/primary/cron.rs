@@ -287,7 +287,8 @@ fn drop_stalled(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
 /// Returns the memory budget for full syncs in bytes (`repl-full-sync-buffer`).
 fn bound(replication: &Replication) -> u64 {
     match replication.engine.config.repl_full_sync_buffer() {
-        0 => BASE_BUDGET_BYTES + memory::used() / 20,
+        // A replica may lag by twice the budget.
+        0 => (BASE_BUDGET_BYTES + memory::used() / 20).min(replication.engine.share(memory::Share::Log) / 2),
         bytes => bytes,
     }
 }

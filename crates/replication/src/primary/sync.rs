@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_base_threads::control;
-use holdfast_engine::{crash, memory};
+use holdfast_engine::crash;
 use holdfast_persistence::snapshots::{
     self, Audience, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint,
 };
@@ -316,7 +316,6 @@ fn walk(
     while kind.content == SnapshotContent::All && step(&mut walker, &mut file, &watcher)? {
         if file.pending() >= CHUNK_BYTES {
             file.drain(&mut hand_over)?;
-            memory::publish();
         }
     }
     let keys = file.keys();

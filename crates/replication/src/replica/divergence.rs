@@ -31,9 +31,10 @@ impl Divergence {
             let name = config.cluster_config_file();
             config.dir().join(format!("{name}.diverged"))
         });
+        // If the marker cannot be checked, a needless full sync is the smaller harm.
         let is_set = marker
             .as_ref()
-            .is_some_and(|path| fs.exists(path).unwrap_or(false));
+            .is_some_and(|path| fs.exists(path).unwrap_or(true));
         if is_set {
             tracing::warn!("This node failed to apply a write before it restarted: it needs a full resync");
         }

@@ -17,7 +17,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use holdfast_engine::apply::StreamCommand;
-use holdfast_engine::memory;
 use holdfast_resp::encode_command;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -84,7 +83,6 @@ pub fn stand_by(shared: &Mutex<Intake<'_>>, link: &PrimaryLink, ended: &Receiver
         wait = STALL_THRESHOLD.saturating_sub(running);
         if wait.is_zero() {
             take_over(&mut intake);
-            memory::publish();
             wait = STALL_THRESHOLD / 4;
         }
     }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
 use holdfast_engine::apply::Applier;
 use holdfast_engine::client::{Client, flag};
-use holdfast_engine::memory;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::wait::WaitReason;
@@ -49,7 +48,6 @@ pub fn run(replication: &Arc<Replication>) {
         let reached = link.state();
         link.set_state(LinkState::Connect, replication.engine.steady_ms());
         replication.engine.waits.wake(WaitReason::Replication);
-        memory::publish();
         if broken.invalidates_history() {
             replication.note_diverged();
         }

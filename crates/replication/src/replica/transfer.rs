@@ -69,7 +69,6 @@ impl<'t, 'l> Transfer<'t, 'l> {
         if most == 0 && !buf.is_empty() {
             return Ok(0);
         }
-        memory::publish();
         if memory::used() > self.memory_ceiling {
             return Err(LinkError::NoRoomForBoth);
         }

@@ -152,22 +152,22 @@ fn commands_for_the_log() {
 }
 
 #[test]
-fn large_replies_share_their_pool() {
-    let pool = Arc::<ReplyPool>::default();
-    pool.set_limit(3 << 20);
-    let [mut first, mut second] = [(); 2].map(|()| Reply::default().with_pool(Arc::clone(&pool)));
-    let fits = |reply: &mut Reply, bytes: usize| {
-        reply.clear();
-        reply.bulk(&vec![0; bytes]);
-        !reply.take_truncated()
-    };
-    assert!(fits(&mut first, 3_500_000));
-    assert!(fits(&mut second, 1_000_000), "small replies reserve nothing");
-    assert!(!fits(&mut second, 1_100_000));
-    first.release();
-    assert!(fits(&mut second, 3_500_000) && !fits(&mut first, 3_500_000));
-    drop(second);
-    assert!(fits(&mut first, 3_500_000));
+fn a_reply_that_is_too_large_ends_its_request_or_is_truncated() {
+    let mut reply = Reply::default();
+    reply.measure(3 << 20);
+    reply.simple("earlier");
+    let (mark, large) = (reply.mark(), vec![0; 2 << 20]);
+    let write_twice = |reply: &mut Reply| (0..2).for_each(|_| reply.bulk(&large));
+    let refused = Refused { limit_bytes: 3 << 20 };
+    assert_eq!(request::refusable(true, || write_twice(&mut reply)), Err(refused));
+    reply.abandon(mark);
+    assert_eq!(request::refusable(false, || write_twice(&mut reply)), Ok(()));
+    assert_eq!(reply.refusal(), Some(refused));
+    reply.abandon(mark);
+    assert_eq!(
+        (reply.as_bytes(), reply.is_truncated()),
+        (&b"+earlier\r\n"[..], false)
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_base_memory::data::DataBytes;
 use holdfast_search_query::analysis::Language;
 use holdfast_search_query::schema::{FieldId, IndexDefinition, SchemaField, SchemaFieldKind};
 use roaring::RoaringBitmap;
@@ -34,6 +35,8 @@ pub(crate) struct PartitionContent {
     fields: Vec<FieldContent>,
     /// The indexed TEXT fields in ascending order.
     text_fields: Vec<FieldId>,
+    /// `None` unless this content counts toward `maxmemory`.
+    counted: Option<DataBytes>,
 }
 
 #[derive(Debug)]
@@ -78,6 +81,7 @@ impl IndexChange {
 impl PartitionContent {
     pub(crate) fn new(definition: Arc<IndexDefinition>) -> Self {
         let mut content = Self {
+            counted: None,
             definition: Arc::clone(&definition),
             documents: DocumentTable::new(&definition.prefixes),
             fields: Vec::new(),
@@ -93,6 +97,29 @@ impl PartitionContent {
             IndexChange::Remove(key) => self.remove(&key),
             IndexChange::Extend(definition) => self.extend(definition),
         }
+        self.recount();
+    }
+
+    /// Like [`Self::new`], for content that counts as data.
+    pub(crate) fn counted(definition: Arc<IndexDefinition>) -> Self {
+        Self {
+            counted: Some(DataBytes::default()),
+            ..Self::new(definition)
+        }
+    }
+
+    /// Updates the count of data after a change.
+    pub(crate) fn recount(&mut self) {
+        let mut stats = IndexStats::default();
+        self.add_to_stats(&mut stats);
+        if let Some(counted) = &mut self.counted {
+            counted.set(stats.total_bytes() as usize);
+        }
+    }
+
+    /// Takes the content out of the count of data, because it is about to be freed.
+    pub(crate) fn uncount(&mut self) {
+        self.counted = None;
     }
 
     /// Updates an indexed document in place if nothing but its NUMERIC fields and expiry time has changed. Otherwise,

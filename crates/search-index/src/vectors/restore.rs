@@ -13,12 +13,10 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use holdfast_base_hnsw::{Graph, GraphQuery, MAX_LEVEL, NodeLinks};
-use holdfast_base_threads::budget::MemoryCharge;
 
 use super::saved::{GraphKey, SavedGraph, SavedGraphError, SavedNode, stable_hash, write_chunk};
 use super::table::VectorId;
 use super::{NodeQuery, VectorIndex};
-use crate::memory::vec_bytes;
 
 /// Mending this many lost links takes about as long as one insertion.
 const LOST_LINKS_PER_INSERTION: usize = 64;
@@ -29,8 +27,6 @@ pub(super) struct GraphRestore {
     saved: Arc<SavedGraph>,
     /// The work of step 3, sorted. `None` before step 2.
     lost_links: Option<Vec<LostLink>>,
-    /// Keeps the lost links from evicting keys or pausing the build that frees them.
-    charge: MemoryCharge,
 }
 
 /// A saved link to a vector that does not exist.
@@ -80,7 +76,6 @@ impl VectorIndex {
         self.restore = Some(Box::new(GraphRestore {
             saved,
             lost_links: None,
-            charge: MemoryCharge::default(),
         }));
     }
 
@@ -108,7 +103,6 @@ impl VectorIndex {
             *graph = matched.graph;
             matched.swaps.iter().for_each(|&(a, b)| self.table.swap(a, b));
             if !matched.lost_links.is_empty() {
-                restore.charge.set(vec_bytes(&matched.lost_links) as u64);
                 restore.lost_links = Some(matched.lost_links);
                 self.restore = Some(restore);
             }

@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use holdfast_base_hnsw::Graph;
-use holdfast_base_threads::budget::MemoryCharge;
+
 use holdfast_search_query::schema::{IndexDefinition, SchemaFieldKind};
 use twox_hash::XxHash3_64;
 
@@ -46,8 +46,6 @@ pub struct SavedGraphs {
 #[derive(Debug, Default)]
 pub(crate) struct SavedGraph {
     pub(super) chunks: Vec<Vec<u8>>,
-    /// Keeps the chunks from evicting keys or pausing the build that frees them.
-    charge: MemoryCharge,
 }
 
 /// One node of a [`SavedGraph`].
@@ -106,9 +104,7 @@ impl SavedGraphs {
             graphs.entry(key).or_default().chunks.push(chunk);
         }
         let mut saved = Self::default();
-        for (key, mut graph) in graphs {
-            let bytes: usize = graph.chunks.iter().map(Vec::capacity).sum();
-            graph.charge.set(bytes as u64);
+        for (key, graph) in graphs {
             let graph = Arc::new(graph);
             saved.by_key.extend(key.map(|key| (key, Arc::downgrade(&graph))));
             saved.held.push(graph);

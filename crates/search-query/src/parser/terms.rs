@@ -52,6 +52,8 @@ impl<'a> QueryParser<'a> {
         let before = self.scanner.eat_adjacent("*");
         let is_parameter = self.scanner.peek() == Some(b'$');
         let quoted = self.scanner.quoted();
+        let mut ahead = self.scanner;
+        let is_fraction = ahead.decimal().is_some_and(|number| number.contains(&b'.'));
         let text = match quoted {
             Some(text) => unescape_ascii(text),
             None => self.word_text()?,
@@ -70,6 +72,11 @@ impl<'a> QueryParser<'a> {
             }
             Some(_) => parser.quoted_phrase(text),
             None if is_parameter => parser.parameter_words(text),
+            // A document is split at the period of `3.11`, unless that is escaped.
+            None if is_fraction => {
+                let readings = [parser.all_words(text)?, parser.quoted_phrase(text)?];
+                Ok(union(readings.into_iter().flatten().collect()))
+            }
             None => parser.all_words(text),
         };
         let text = quoted.filter(|_| stars == TermStars::NONE).unwrap_or(&text);

@@ -100,7 +100,7 @@ fn words_phrases_and_patterns() {
         B.c,d'e ==> INTERSECT { b c d e }
         b-c ==> INTERSECT { b NOT{ c } }
         B\-c\ d ==> b-c d
-        -1.5 -3d ==> INTERSECT { -1.5 NOT{ 3d } }
+        -1.5 -3d ==> INTERSECT { UNION { -1.5 EXACT { 1 5 } } NOT{ 3d } }
         "King of, Spain" ==> EXACT { king spain }
         'b c' "d" ==> INTERSECT { EXACT { b c } d }
         bb* *cc *dd* e* ==> INTERSECT { PREFIX{bb*} SUFFIX{*cc} INFIX{*dd*} <empty> }

@@ -26,7 +26,11 @@ impl QueryAllowance<'_> {
     /// Records that `bytes` were allocated and filled. Fails if the memory or the time is used up.
     pub fn charge(&self, bytes: usize) -> Result<(), QueryError> {
         let left = self.bytes_left.get().checked_sub(bytes);
-        self.bytes_left.set(left.ok_or(QueryError::Memory)?);
+        let (before, left) = (self.bytes_left.get(), left.ok_or(QueryError::Memory)?);
+        self.bytes_left.set(left);
+        if before / LARGE_ALLOCATION_BYTES != left / LARGE_ALLOCATION_BYTES {
+            meter::check_room(0)?;
+        }
         Ok(self.deadline.spend(1 + bytes / BYTES_PER_UNIT_OF_WORK)?)
     }
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_base_threads::budget::fair_share;
+use holdfast_base_memory::budget::fair_share;
 use holdfast_engine::memory::{self, MemoryCharge};
 use holdfast_resp::Reply;
 use holdfast_search_aggregate::AggregateRows;
@@ -146,21 +146,18 @@ impl SearchService {
             cursor.page_rows,
             allowance,
         );
-        // The capacity of the reply buffer is at most twice its length.
-        let id = meter::with_unsent_reply(2 * reply.len() as u64, move || {
-            written?;
-            if cursor.rows.as_ref().is_none_or(|rows| rows.len() == 0) {
-                return Ok(0);
-            }
-            if id.is_none() {
-                return self.store_new(cursor);
-            }
+        written?;
+        let id = if cursor.rows.as_ref().is_none_or(|rows| rows.len() == 0) {
+            0
+        } else if id.is_none() {
+            self.store_new(cursor)?
+        } else {
             let freed_bytes = unread_bytes - cursor.unread_bytes();
             cursor
                 .charge
                 .set(cursor.charge.bytes().saturating_sub(freed_bytes));
-            self.cursors.store(id, cursor, meter::total_limit(&self.engine))
-        })?;
+            self.cursors.store(id, cursor, meter::total_limit(&self.engine))?
+        };
         write_count(reply, id);
         Ok(())
     }
@@ -179,11 +176,10 @@ impl SearchService {
             cursor.update(options, settings);
             self.store_new(cursor)
         };
-        let (first_id, second_id) = meter::with_unsent_reply(2 * reply.len() as u64, move || {
-            let first_id = store(first)?;
-            let second_id = store(second).inspect_err(|_| drop(self.cursors.0.lock().remove(&first_id)))?;
-            Ok::<_, QueryError>((first_id, second_id))
-        })?;
+
+        let first_id = store(first)?;
+        let second_id = store(second).inspect_err(|_| drop(self.cursors.0.lock().remove(&first_id)))?;
+
         reply.map(2);
         for (name, id) in [(first_name, first_id), (second_name, second_id)] {
             reply.simple(name);

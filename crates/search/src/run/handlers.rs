@@ -8,6 +8,7 @@ use holdfast_commands::args::Args;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
 use holdfast_resp::ModuleStyle;
+use holdfast_search_aggregate::AggregateError;
 use holdfast_search_index::QueryDeadline;
 use holdfast_search_query::explain::explain;
 
@@ -102,6 +103,15 @@ fn try_query(
     );
     if matches!(answered, Err(QueryError::IndexReplaced)) {
         return Ok(None);
+    }
+    if let Err(
+        error @ (QueryError::Memory
+        | QueryError::TotalMemory(_)
+        | QueryError::Unreadable(_)
+        | QueryError::Step(AggregateError::MemoryLimit(_))),
+    ) = &answered
+    {
+        request.w.command.fail_transaction(&error.to_string());
     }
     answered.map_err(|error| query.explain_timeout(error.into()))?;
     Ok(Some(Flow::Continue))

@@ -8,7 +8,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use holdfast_base_threads::budget::{MIN_SHARE_BYTES, MemoryBudget};
+use holdfast_base_memory::budget::{MIN_SHARE_BYTES, MemoryBudget};
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
 use holdfast_engine::memory::{self, MemoryCharge};
@@ -18,8 +18,6 @@ use super::error::QueryError;
 use super::settings::QuerySettings;
 use crate::SearchService;
 
-/// Lowest automatic value of `search-total-memory-limit`, in bytes.
-const MIN_AUTOMATIC_TOTAL_BYTES: u64 = 32 << 20;
 /// A query's charge is updated when it differs from the measured memory by this many bytes.
 const CHARGE_STEP_BYTES: u64 = 256 << 10;
 
@@ -83,9 +81,7 @@ impl SearchService {
 /// Returns the budget of all queries and cursors together, in bytes.
 pub(crate) fn total_limit(engine: &Engine) -> u64 {
     match engine.config.search_total_memory_limit() {
-        0 => (engine.memory_limit() / 2)
-            .min(memory::process_limit() / 4)
-            .max(MIN_AUTOMATIC_TOTAL_BYTES),
+        0 => engine.share(memory::Share::Queries),
         bytes => bytes,
     }
 }
@@ -116,15 +112,6 @@ pub(crate) fn drop_unmetered<T>(value: T) {
             meter.start_bytes -= freed_bytes;
         }
     });
-}
-
-/// Runs `change_charge` while `reply_bytes` count as an unsent reply. Changing a charge publishes the thread's memory
-/// usage. That usage includes the reply being written, which would evict keys until the connection reports it.
-pub(super) fn with_unsent_reply<T>(reply_bytes: u64, change_charge: impl FnOnce() -> T) -> T {
-    memory::note_client_buffers(reply_bytes as i64);
-    let result = change_charge();
-    memory::note_client_buffers(-(reply_bytes as i64));
-    result
 }
 
 impl QueryMeter {
@@ -158,8 +145,6 @@ impl QueryMeter {
 
 impl Drop for MeterGuard {
     fn drop(&mut self) {
-        if let Some(meter) = METER.take().filter(|meter| meter.charge.bytes() > 0) {
-            with_unsent_reply(meter.used_bytes(), || drop(meter));
-        }
+        METER.set(None);
     }
 }

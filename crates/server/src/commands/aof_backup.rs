@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{CommandGroup, Spec};
+use holdfast_commands::spec::{CommandGroup, Scope, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_persistence::{Persistence, aof_backup};
 use holdfast_resp::Reply;
@@ -16,6 +16,7 @@ use super::{Action, Call, ServerCommand, ServerResult, help};
 pub const COMMANDS: &[&ServerCommand] = &[&BACKUP, &ABORT, &CLEANUP, &HELP, &LIST, &SEAL, &START, &STATUS];
 
 const SUBCOMMAND: Spec = Spec {
+    scope: Scope::OneNode,
     arity: 2,
     flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
     group: CommandGroup::Server,

@@ -4,7 +4,7 @@ use holdfast_backup::{BackupError, BackupJob};
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
@@ -12,12 +12,11 @@ use holdfast_resp::Reply;
 use super::{Action, Call, ServerCommand, ServerError, ServerResult, help, wrong_subcommand};
 
 /// The commands declared in this module.
-pub const COMMANDS: &[&ServerCommand] = &[
-    &BACKUP, &ABORT, &ACCESS, &HELP, &LIST, &NODE, &START, &STATUS, &VERIFY,
-];
+pub const COMMANDS: &[&ServerCommand] = &[&BACKUP, &ABORT, &ACCESS, &HELP, &LIST, &START, &STATUS, &VERIFY];
 
 /// The defaults for all subcommands.
 const SUBCOMMAND: Spec = Spec {
+    scope: Scope::AnyPrimary,
     arity: 2,
     flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI, LOADING, STALE),
     group: CommandGroup::Server,
@@ -82,7 +81,6 @@ const HELP: ServerCommand = ServerCommand {
             ("LIST", LIST.spec.summary),
             ("VERIFY [<name>]", VERIFY.spec.summary),
             ("ACCESS", ACCESS.spec.summary),
-            ("NODE <request>", NODE.spec.summary),
         ];
         help(call, "HF.BACKUP", &lines)
     }),
@@ -97,22 +95,6 @@ const LIST: ServerCommand = ServerCommand {
     },
     cost: Cost::Global,
     run: Action::Server(|call, _| wait_for(call, call.server.backups.list().map_err(error)?)),
-};
-
-const NODE: ServerCommand = ServerCommand {
-    spec: &Spec {
-        name: "hf.backup|node",
-        arity: 3,
-        summary: "Controls one node's part of a cluster backup. Used between nodes.",
-        args: &[Arg::string("request")],
-        ..SUBCOMMAND
-    },
-    cost: Cost::Global,
-    run: Action::Server(|call, args| {
-        let report = call.server.backups.handle_node_request(args.get(2));
-        call.w.reply.bulk(&report.map_err(error)?);
-        Ok(Flow::Continue)
-    }),
 };
 
 const START: ServerCommand = ServerCommand {

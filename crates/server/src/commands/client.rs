@@ -7,7 +7,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::client::{capability, flag};
 use holdfast_engine::session::{Flow, Replies};
 
@@ -66,6 +66,7 @@ pub(super) const CLIENT_GETNAME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|getname",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
 
@@ -20,6 +20,7 @@ const CLIENT_KILL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|kill",
         arity: -3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{CommandGroup, Spec};
+use holdfast_commands::spec::{CommandGroup, Merge, Scope, Spec};
+use holdfast_engine::client::flag;
 use holdfast_engine::client::{Client, write_client_line};
 use holdfast_engine::session::Flow;
 
@@ -21,6 +22,7 @@ const CLIENT_INFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|info",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
@@ -38,6 +40,7 @@ const CLIENT_LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|list",
         arity: -2,
+        scope: Scope::Primaries(Merge::Clients),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
@@ -73,8 +76,14 @@ fn list(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             .collect(),
     };
     let mut text = String::new();
-    for client in clients.iter().filter(|c| filter.matches(c, me, steady_ms)) {
-        write_client_line(&mut text, client, steady_ms);
+    // A client whose guest is on this node too has one line.
+    let guest_of = |client: &Client| server.forwarding.get()?.guest_of(client.id);
+    for client in clients
+        .iter()
+        .filter(|c| c.listed_id == c.id && filter.matches(c, me, steady_ms))
+    {
+        let blocked_guest = guest_of(client).filter(|guest| guest.has_flag(flag::BLOCKED));
+        write_client_line(&mut text, blocked_guest.as_ref().unwrap_or(client), steady_ms);
     }
     call.w.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)

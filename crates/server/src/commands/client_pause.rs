@@ -6,7 +6,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{PauseMode, blocking};
 use holdfast_resp::{Reply, parse_i64};
@@ -17,10 +17,13 @@ use crate::commands::Action;
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_PAUSE, &CLIENT_UNBLOCK, &CLIENT_UNPAUSE];
 
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
 const CLIENT_PAUSE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|pause",
         arity: -3,
+        scope: Scope::Primaries(Merge::AllSucceeded),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
@@ -43,6 +46,7 @@ const CLIENT_UNBLOCK: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|unblock",
         arity: -3,
+        scope: Scope::Primaries(Merge::Max),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
@@ -67,6 +71,7 @@ const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|unpause",
         arity: 2,
+        scope: Scope::Primaries(Merge::AllSucceeded),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
@@ -113,22 +118,30 @@ fn unblock(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
         _ => return Err(wrong_subcommand(call.entry, args)),
     };
-    let id = args.int(2)?;
+    let id = u64::try_from(args.int(2)?).unwrap_or(0);
     let server = Arc::clone(call.server);
-    let client = u64::try_from(id)
-        .ok()
-        .and_then(|id| server.engine.clients.get(id));
-    let waiter = client.and_then(|client| client.waiter());
+    let forwarding = server.forwarding.get();
+    let guest = forwarding.and_then(|forwarding| forwarding.guest_of(id));
+    let mut waiters = server
+        .engine
+        .clients
+        .get(id)
+        .into_iter()
+        .chain(guest)
+        .filter_map(|client| client.waiter());
+    let waiter = waiters.find(|waiter| !waiter.is_done());
     let done = waiter.is_some_and(|waiter| {
         let text = if with_error {
             let mut reply = Reply::new(Vec::new(), waiter.proto);
-            reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+            reply.error(UNBLOCKED);
             reply.into_inner()
         } else {
             blocking::timeout_reply(&waiter)
         };
         blocking::unblock(&server.engine, call.locked.as_deref_mut(), &waiter, &text)
     });
+    let done =
+        done || forwarding.is_some_and(|forwarding| forwarding.unblock(id, with_error.then_some(UNBLOCKED)));
     call.w.reply.int(i64::from(done));
     Ok(Flow::Continue)
 }

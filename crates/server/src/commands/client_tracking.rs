@@ -5,7 +5,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Flow;
 use holdfast_engine::tracking::{Collision, TrackingOptions};
@@ -46,6 +46,7 @@ const CLIENT_GETREDIR: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|getredir",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
@@ -91,6 +92,7 @@ const CLIENT_TRACKINGINFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|trackinginfo",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,

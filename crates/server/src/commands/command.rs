@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::introspect::command::{Catalogue, HELP};
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::registry::Registry;
 use holdfast_engine::session::Flow;
 
@@ -28,6 +28,7 @@ const COMMAND: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command",
         arity: -1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,
@@ -48,6 +49,7 @@ const COMMAND_COUNT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command|count",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,
@@ -67,6 +69,7 @@ const COMMAND_DOCS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command|docs",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,
@@ -88,6 +91,7 @@ const COMMAND_GETKEYS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command|getkeys",
         arity: -3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,
@@ -104,6 +108,7 @@ const COMMAND_GETKEYSANDFLAGS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command|getkeysandflags",
         arity: -3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,
@@ -140,6 +145,7 @@ const COMMAND_INFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command|info",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,
@@ -161,6 +167,7 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "command|list",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Server,

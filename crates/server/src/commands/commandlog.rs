@@ -3,7 +3,7 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::observe::command_log::{CommandLog, LogKind};
 use holdfast_engine::session::Flow;
 
@@ -47,6 +47,7 @@ const COMMANDLOG_GET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "commandlog|get",
         arity: 4,
+        scope: Scope::Primaries(Merge::Newest(10)),
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "8.1.0",
@@ -100,6 +101,7 @@ const COMMANDLOG_LEN: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "commandlog|len",
         arity: 3,
+        scope: Scope::Primaries(Merge::Sum),
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "8.1.0",
@@ -125,6 +127,7 @@ const COMMANDLOG_RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "commandlog|reset",
         arity: 3,
+        scope: Scope::Nodes,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "8.1.0",

@@ -9,8 +9,8 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, SecretArgs, Spec};
-use holdfast_config::{Param, Scope, UserLine};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, SecretArgs, Spec};
+use holdfast_config::{Param, UserLine};
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
 
@@ -46,6 +46,7 @@ const CONFIG_GET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "config|get",
         arity: -3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.0.0",
@@ -62,6 +63,7 @@ const CONFIG_SET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "config|set",
         arity: -4,
+        scope: Scope::Nodes,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         secrets: SecretArgs::Directives,
         group: CommandGroup::Server,
@@ -84,6 +86,7 @@ const CONFIG_REWRITE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "config|rewrite",
         arity: 2,
+        scope: Scope::Nodes,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.0",
@@ -100,6 +103,7 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "config|resetstat",
         arity: 2,
+        scope: Scope::Nodes,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.0.0",
@@ -163,7 +167,7 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let pairs: Vec<(&[u8], &[u8])> = args.pairs(2).collect();
     let mut params = pairs.iter().filter_map(|(name, _)| Param::find(name));
     if call.session.is_standalone
-        && let Some(param) = params.find(|param| param.row().scope == Scope::Identity)
+        && let Some(param) = params.find(|param| param.row().scope == holdfast_config::Scope::Identity)
     {
         return Err(ServerError(format!(
             "ERR '{}' describes one node, but this port would set it on all. Use that node's own port",

@@ -4,7 +4,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, DatabaseArgs, LogRole, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, DatabaseArgs, LogRole, Scope, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Proto;
 
@@ -18,6 +18,7 @@ pub(super) const PING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ping",
         arity: -1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: FAST, ALLOW_SUBSCRIBED, REPEATABLE, HEALTH_CHECK, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         log_role: LogRole::Link,
@@ -36,6 +37,7 @@ const ECHO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "echo",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,

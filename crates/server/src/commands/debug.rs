@@ -11,7 +11,7 @@ mod tables;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{CommandGroup, Spec};
+use holdfast_commands::spec::{CommandGroup, Scope, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerHandler, ServerResult, wrong_subcommand};
@@ -24,6 +24,7 @@ const DEBUG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "debug",
         arity: -2,
+        scope: Scope::KeyAfter(&["DIGEST-VALUE", "HTSTATS-KEY", "LISTPACK", "OBJECT", "QUICKLIST"]),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, SYSCMD, DEBUG_GUARD),
         group: CommandGroup::Server,
         since: "1.0.0",

@@ -7,7 +7,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_replication::failover::{self, FailoverOptions};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -20,6 +20,7 @@ const FAILOVER: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "failover",
         arity: -1,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, STALE),
         group: CommandGroup::Server,
         since: "6.2.0",

@@ -6,7 +6,7 @@ use holdfast_cluster_state::SLOTS;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::observe::cpu_ms;
 use holdfast_engine::observe::hot_keys::{Report, Request};
 use holdfast_engine::session::Flow;
@@ -44,6 +44,7 @@ const HOTKEYS_GET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hotkeys|get",
         arity: 2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
@@ -93,6 +94,7 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hotkeys|reset",
         arity: 2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
@@ -116,6 +118,7 @@ const HOTKEYS_START: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hotkeys|start",
         arity: -2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
@@ -149,6 +152,7 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hotkeys|stop",
         arity: 2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerResult};
@@ -19,6 +19,7 @@ const INFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "info",
         arity: -1,
+        scope: Scope::Primaries(Merge::Info),
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: DANGEROUS),
         group: CommandGroup::Server,

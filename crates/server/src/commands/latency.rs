@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::observe::histogram::Distribution;
 use holdfast_engine::observe::latency::LatencyEvent;
 use holdfast_engine::registry::{CommandEntry, Registry};
@@ -53,6 +53,7 @@ const LATENCY_DOCTOR: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency|doctor",
         arity: 2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.13",
@@ -69,6 +70,7 @@ const LATENCY_GRAPH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency|graph",
         arity: 3,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.13",
@@ -120,6 +122,7 @@ const LATENCY_HISTOGRAM: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency|histogram",
         arity: -2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "7.0.0",
@@ -137,6 +140,7 @@ const LATENCY_HISTORY: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency|history",
         arity: 3,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.13",
@@ -154,6 +158,7 @@ const LATENCY_LATEST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency|latest",
         arity: 2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.13",
@@ -170,6 +175,7 @@ const LATENCY_RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency|reset",
         arity: -2,
+        scope: Scope::Primaries(Merge::Sum),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.13",

@@ -5,7 +5,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{REDIS_VERSION, VERSION};
 use rand::{Rng, RngExt};
@@ -20,6 +20,7 @@ const LOLWUT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "lolwut",
         arity: -1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: READONLY, FAST),
         group: CommandGroup::Server,
         since: "5.0.0",

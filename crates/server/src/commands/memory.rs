@@ -8,7 +8,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{CommandGroup, Spec};
+use holdfast_commands::spec::{CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::memory;
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
@@ -45,6 +45,7 @@ const MEMORY_DOCTOR: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|doctor",
         arity: 2,
+        scope: Scope::OneNode,
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Returns a report on the use of memory.",
@@ -94,6 +95,7 @@ const MEMORY_MALLOC_STATS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|malloc-stats",
         arity: 2,
+        scope: Scope::OneNode,
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Returns the statistics of the allocator.",
@@ -113,6 +115,7 @@ const MEMORY_PURGE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|purge",
         arity: 2,
+        scope: Scope::Primaries(Merge::AllSucceeded),
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Gives memory that is not in use back to the system.",
@@ -134,6 +137,7 @@ const MEMORY_STATS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|stats",
         arity: 2,
+        scope: Scope::OneNode,
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Returns a breakdown of memory use.",

@@ -27,8 +27,10 @@ use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeyGrammar, KeySpec, SecretArgs, Spec};
+use holdfast_engine::execute::Removable;
 use holdfast_engine::execute::{self, Change, ChangeKind};
 use holdfast_engine::session::Flow;
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY};
 use holdfast_rdb::{Dialect, RdbFormat, payload};
@@ -252,14 +254,23 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
     let cluster = server.cluster.get().cloned();
-    let plan = MigrateRequest::parse(args, call.session.db, &call.w.settings.limits, tls, cluster)?;
+    let mut limits = call.w.settings.limits;
+    limits.cluster &= !call.session.is_standalone;
+    let plan = MigrateRequest::parse(args, call.session.db, &limits, tls, cluster)?;
     let moves = server.cluster.get().map(|cluster| Arc::clone(&cluster.key_moves));
     // Migrate synchronously if the command runs inside EXEC or a script.
     if call.locked.is_some() {
         let _key_move = moves.as_ref().map(KeyMoves::begin_now);
         return call.with_all(|locked, w| migrate_blocking(&plan, locked, w));
     }
-    let transfer = BackgroundMigrate::begin(Arc::clone(&server), plan, call.w).map_err(ServerError::new)?;
+    let transfer = match BackgroundMigrate::begin(Arc::clone(&server), plan, call.w) {
+        Err(MigrateError::Held) => {
+            let limit = server.engine.config.cluster_transaction_timeout();
+            let wait = call.request().wait(WaitReason::Release, Some(limit));
+            return wait.ok_or_else(|| ServerError::new(MigrateError::Held));
+        }
+        begun => begun.map_err(ServerError::new)?,
+    };
     if transfer.dumps.is_empty() {
         return no_key(&mut call.w.reply);
     }
@@ -302,7 +313,11 @@ fn check_and_serialize(
     {
         return Err(MigrateError::Travels);
     }
-    if plan.keys.iter().any(|key| w.engine.transactions.is_held(key)) {
+    if plan
+        .keys
+        .iter()
+        .any(|key| Removable::check(&w.engine, locked, key).is_none())
+    {
         return Err(MigrateError::Held);
     }
     let mut dumps = pack(plan, &plan.keys, locked, w)?;
@@ -393,9 +408,14 @@ fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Work
     if dumps.is_empty() {
         return no_key(&mut w.reply);
     }
+    let removable: Option<Vec<_>> = dumps
+        .iter()
+        .map(|dump| Removable::check(&w.engine, locked, &dump.key))
+        .collect();
+    let removable = removable.ok_or_else(|| ServerError::new(MigrateError::Held))?;
     let replicas = plan.required_replicas().map_err(ServerError::new)?;
     let sent = send_blocking(plan, &dumps, replicas)?;
-    let keys: Vec<&[u8]> = sent.arrived.iter().map(|&i| &*dumps[i].key).collect();
+    let keys: Vec<_> = sent.arrived.iter().map(|&i| removable[i]).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
     match sent.refused.or(sent.ended.err()) {
         None => {
@@ -535,17 +555,24 @@ impl BackgroundMigrate {
             .keyspace
             .lock(&self.plan.shards(&server.engine.keyspace));
         let sent = std::mem::take(&mut self.dumps);
-        let changed: Vec<bool> = sent
+        // A key that has changed or is held must be sent again.
+        let removable: Vec<Option<Removable<'_>>> = sent
             .iter()
             .map(|dump| {
                 let shard = shard_of(&server.engine.keyspace, &dump.key);
-                locked.shard(shard).end_transfer(db, &dump.key)
-                    || server.engine.transactions.is_held(&dump.key)
+                match locked.shard(shard).end_transfer(db, &dump.key) {
+                    true => None,
+                    false => Removable::check(&server.engine, &locked, &dump.key),
+                }
             })
             .collect();
         self.plan.permit(&server.engine)?;
-        let (again, done): (Vec<usize>, Vec<usize>) = arrived.iter().partition(|&&i| changed[i]);
-        let done: Vec<&[u8]> = done.iter().map(|&i| &*sent[i].key).collect();
+        let again: Vec<usize> = arrived
+            .iter()
+            .copied()
+            .filter(|&i| removable[i].is_none())
+            .collect();
+        let done: Vec<_> = arrived.iter().filter_map(|&i| removable[i]).collect();
         execute::delete_keys(w, db, &done, &mut locked);
         let keys: Vec<Box<[u8]>> = again.iter().map(|&i| sent[i].key.clone()).collect();
         let resent = pack(&self.plan, &keys, &mut locked, w).map(|mut dumps| {

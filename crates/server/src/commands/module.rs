@@ -3,7 +3,7 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 
@@ -68,6 +68,7 @@ const MODULE_LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|list",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "4.0.0",
@@ -87,6 +88,7 @@ const MODULE_LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|load",
         arity: -3,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, MODULE_GUARD),
         group: CommandGroup::Server,
         since: "4.0.0",
@@ -103,6 +105,7 @@ const MODULE_LOADEX: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|loadex",
         arity: -3,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, MODULE_GUARD),
         group: CommandGroup::Server,
         since: "7.0.0",
@@ -129,6 +132,7 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|unload",
         arity: 3,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, MODULE_GUARD),
         group: CommandGroup::Server,
         since: "4.0.0",

@@ -7,7 +7,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -48,6 +48,7 @@ const TIME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "time",
         arity: 1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE, NO_SHARDS),
         group: CommandGroup::Server,
         since: "2.6.0",

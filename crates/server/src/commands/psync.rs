@@ -10,7 +10,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Scope, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
@@ -63,6 +63,7 @@ const REPLCONF: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "replconf",
         arity: -1,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_BUSY, SYSCMD, NO_CONSOLE),
         log_role: LogRole::Link,
         group: CommandGroup::Server,

@@ -6,7 +6,7 @@ use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, Scope, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::registry::Registry;
@@ -102,6 +102,7 @@ const PUBLISH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "publish",
         arity: 3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, NO_SHARDS),
         channels: ChannelArgs::First,
         group: CommandGroup::Pubsub,
@@ -133,6 +134,7 @@ const PUBSUB_CHANNELS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "pubsub|channels",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "2.8.0",
@@ -149,6 +151,7 @@ const PUBSUB_NUMSUB: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "pubsub|numsub",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "2.8.0",
@@ -165,6 +168,7 @@ const PUBSUB_NUMPAT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "pubsub|numpat",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "2.8.0",
@@ -323,7 +327,7 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
 /// replicas could get ahead of the promoted replica. They would then need a full sync.
 const SENTINEL_CHANNEL: &[u8] = b"__sentinel__:hello";
 
-/// Sends a message to this node's subscribers, and returns their number. If the running script may still be undone, the
+/// Sends a message to this node's subscribers, and returns their number. If the running transaction may still be undone, the
 /// message waits until it has committed.
 pub(super) fn deliver(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) -> usize {
     let send = move |pubsub: &PubSub, channel: &[u8], message: &[u8]| match sharded {
@@ -331,7 +335,13 @@ pub(super) fn deliver(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) ->
         false => pubsub.publish(channel, message),
     };
     let pubsub = &call.server.engine.pubsub;
-    if !call.w.command.is_tentative() {
+    if !call
+        .w
+        .command
+        .transaction
+        .as_ref()
+        .is_some_and(|transaction| transaction.delays_messages)
+    {
         return send(pubsub, args.get(1), args.get(2));
     }
     let (channel, message) = (args.get(1).to_vec(), args.get(2).to_vec());
@@ -343,6 +353,18 @@ pub(super) fn deliver(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) ->
 }
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    if call.session.is_standalone
+        && let Some(forwarding) = call.server.forwarding.get()
+        && forwarding.publishes_elsewhere()
+    {
+        let (forwarding, client) = (Arc::clone(forwarding), Arc::clone(&call.session.client));
+        let message = OutgoingMessage::new(args.get(1), args.get(2), false);
+        execute::after_logging(call.w, move |_| forwarding.publish_for(client, message));
+        call.w
+            .reply
+            .int(call.server.engine.pubsub.receivers(args.get(1)) as i64);
+        return Ok(Flow::Continue);
+    }
     let receivers = deliver(call, args, false);
     if args.get(1) == SENTINEL_CHANNEL {
         handle_sentinel_hello(call, args.get(2));
@@ -390,11 +412,7 @@ pub(super) fn forward_to_cluster(call: &mut Call<'_, '_>, args: Args<'_>, sharde
             cluster.plane().publish(args.get(1), args.get(2), sharded);
         }
         Some(cluster) => {
-            let message = OutgoingMessage {
-                channel: args.get(1).to_vec(),
-                payload: args.get(2).to_vec(),
-                is_sharded: sharded,
-            };
+            let message = OutgoingMessage::new(args.get(1), args.get(2), sharded);
             let cluster = Arc::clone(cluster);
             execute::after_logging(call.w, move |_| cluster.in_sync.send_message(&cluster, message));
         }

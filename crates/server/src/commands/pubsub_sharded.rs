@@ -6,7 +6,7 @@ use holdfast_cluster::react;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, KeySpec, Scope, Spec};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::session::{ChannelKind, Flow};
 
@@ -99,6 +99,7 @@ const PUBSUB_SHARDCHANNELS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "pubsub|shardchannels",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "7.0.0",
@@ -115,6 +116,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "pubsub|shardnumsub",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "7.0.0",

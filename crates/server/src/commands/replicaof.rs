@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Scope, Spec};
 use holdfast_engine::client::{ClientClass, client_line};
 use holdfast_engine::execute;
 use holdfast_replication::{ConfiguredRole, replica};
@@ -29,6 +29,7 @@ const REPLICAOF: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "replicaof",
         arity: 3,
+        scope: Scope::OneNode,
         flags: flags!(Flags: ADMIN, NOSCRIPT, STALE, NO_ASYNC_LOADING),
         acl: flags!(Acl: ADMIN, DANGEROUS),
         group: CommandGroup::Server,
@@ -49,6 +50,7 @@ const SLAVEOF: ServerCommand = ServerCommand {
         arity: REPLICAOF.spec.arity,
         flags: REPLICAOF.spec.flags,
         acl: REPLICAOF.spec.acl,
+        scope: REPLICAOF.spec.scope,
         group: CommandGroup::Server,
         summary: "Makes the server a replica of another one, or a primary: the old name of REPLICAOF.",
         complexity: "O(1)",

@@ -3,7 +3,7 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{CommandGroup, Spec};
+use holdfast_commands::spec::{CommandGroup, Scope, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_replication::ConfiguredRole;
 use holdfast_replication::primary::ReplicaStage;
@@ -19,6 +19,7 @@ const ROLE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "role",
         arity: 1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST),
         acl: flags!(Acl: ADMIN, DANGEROUS),
         group: CommandGroup::Server,

@@ -10,9 +10,9 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
+use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
-use holdfast_engine::{blocking, memory};
 use holdfast_persistence::aof::rewrite;
 use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
@@ -29,6 +29,7 @@ const BGREWRITEAOF: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "bgrewriteaof",
         arity: 1,
+        scope: Scope::Primaries(Merge::AllSucceeded),
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -44,6 +45,7 @@ const SAVE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "save",
         arity: 1,
+        scope: Scope::Primaries(Merge::AllSucceeded),
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -59,6 +61,7 @@ const BGSAVE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "bgsave",
         arity: -1,
+        scope: Scope::Primaries(Merge::AllSucceeded),
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -82,6 +85,7 @@ const LASTSAVE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "lastsave",
         arity: 1,
+        scope: Scope::Primaries(Merge::Min),
         flags: flags!(Flags: LOADING, STALE, FAST),
         acl: flags!(Acl: ADMIN, DANGEROUS),
         group: CommandGroup::Server,
@@ -119,7 +123,6 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             .claim_when_free(Purpose::Save, QueuePosition::Last);
         let saved = saving::save(&server.persistence, &claim, || {});
         drop(claim);
-        memory::publish();
         let mut reply = Reply::new(Vec::new(), job.proto);
         match saved {
             Ok(()) => reply.ok(),

@@ -4,7 +4,7 @@
 use holdfast_commands::args::{self, Args};
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::observe::command_log::{LogEntry, LogKind};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
@@ -39,6 +39,7 @@ const SLOWLOG_GET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "slowlog|get",
         arity: -2,
+        scope: Scope::Primaries(Merge::Newest(10)),
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.2.12",
@@ -84,6 +85,7 @@ const SLOWLOG_LEN: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "slowlog|len",
         arity: 2,
+        scope: Scope::Primaries(Merge::Sum),
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.2.12",
@@ -108,6 +110,7 @@ const SLOWLOG_RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "slowlog|reset",
         arity: 2,
+        scope: Scope::Nodes,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.2.12",

@@ -109,10 +109,16 @@ fn query(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         call.w.now_ms,
         None,
         memory,
-    )?;
+    );
     call.w
         .record_read_dependency(server.engine.log.last_change_offset());
-    query.write_reply(found, memory, &mut call.w.reply)?;
+    let written = found.and_then(|found| query.write_reply(found, memory, &mut call.w.reply));
+    if let Err(error) = &written
+        && error.is_unknown_to_redis()
+    {
+        call.w.command.fail_transaction(&error.to_string());
+    }
+    written?;
     Ok(Flow::Continue)
 }
 

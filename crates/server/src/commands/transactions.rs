@@ -9,13 +9,16 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, LogRole, Spec, ValueNeed};
+use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, LogRole, Scope, Spec, ValueNeed};
 use holdfast_engine::admission::{self, Moment, Requester, admit, slots};
 use holdfast_engine::client::flag;
+use holdfast_engine::execute::undo;
 use holdfast_engine::execute::{self, Caller, Change, ChangeKind, record};
 use holdfast_engine::locking;
 use holdfast_engine::registry::Run;
+use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::{Flow, Multi};
+use holdfast_engine::transactions::tentative;
 use holdfast_storage::keyspace::ShardSet;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster};
@@ -45,6 +48,7 @@ const EXEC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "exec",
         arity: 1,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, SKIP_SLOWLOG, LOGGED, NOT_QUEUED, RUNS_QUEUE),
         acl: flags!(Acl: TRANSACTION),
         log_role: LogRole::Exec,
@@ -159,7 +163,11 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if !call.session.is_standalone && cluster::takes(&server, &multi.queue) {
         return cluster::run_queue(call, multi.queue);
     }
-    let mut flow = Flow::Continue;
+    let (mut flow, mut failure) = (Flow::Continue, None);
+    let changes_delivery = multi
+        .queue
+        .iter()
+        .any(|(entry, _)| entry.is(Flags::CHANGES_DELIVERY));
     let begin = call.w.reply.len();
     {
         let shards = transaction_shards(call, &multi);
@@ -196,9 +204,16 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             call.w.reply.null_array();
         } else {
             let change = Change::begin(call.w, ChangeKind::Transaction);
-            let mark = call.w.reply.mark();
+            let (mark, db, was_truncated) =
+                (call.w.reply.mark(), call.session.db, call.w.reply.is_truncated());
             call.w.reply.array(multi.queue.len());
             let last_write = multi.queue.iter().rposition(|(entry, _)| entry.may_replicate());
+            // Replies that a change of the protocol or of subscriptions has caused cannot be taken back.
+            if slots::is_tentative(call.session, call.w, &multi.queue) {
+                tentative::begin(call.w);
+            } else if last_write.is_some() && !changes_delivery && !was_truncated {
+                undo::begin(call.w);
+            }
             for (index, (entry, owned)) in multi.queue.iter().enumerate() {
                 let Some(frame) = owned.frame() else { continue };
                 let args = Args::new(&frame);
@@ -232,9 +247,35 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                     }
                     Run::Container => call.w.reply.error("ERR a command without its subcommand"),
                 }
+                if call
+                    .w
+                    .command
+                    .transaction
+                    .as_ref()
+                    .is_some_and(|transaction| transaction.has_conflict)
+                {
+                    tentative::undo(call.w, &mut locked);
+                    change.commit(call.w, &mut locked);
+                    call.w.reply.truncate_to(mark);
+                    call.session.multi = Some(multi);
+                    let spans = call.session.wait_after(&Redirect::CrossSlot.into());
+                    return Ok(Flow::Wait(
+                        spans.expect("only the standalone port runs a tentative EXEC"),
+                    ));
+                }
+                if let Some(error) = undo::failure(call.w) {
+                    failure = Some(format!("EXECABORT Transaction discarded because of: {error}"));
+                    undo::undo(call.w, &mut locked);
+                    call.w.reply.abandon(mark);
+                    call.session.select(db);
+                    break;
+                }
             }
             change.commit(call.w, &mut locked);
-            if call.w.router.is_some() && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty()) {
+            if failure.is_none()
+                && call.w.router.is_some()
+                && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty())
+            {
                 // Treat every command without the READONLY flag as a write. This includes scripts, which may have
                 // modified data.
                 let writes = multi.queue.iter().any(|(entry, _)| !entry.is(Flags::READONLY));
@@ -242,11 +283,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         }
     }
-    if multi
-        .queue
-        .iter()
-        .any(|(entry, _)| entry.is(Flags::CHANGES_DELIVERY))
-    {
+    if changes_delivery {
         // Deliver pending push messages before the EXEC reply. Skip this with CLIENT TRACKING, because a message may
         // invalidate a key that EXEC has read. If that message arrived first, the client would cache the stale value
         // from the reply.
@@ -255,7 +292,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
     }
     call.session.discard();
-    Ok(flow)
+    failure.map_or(Ok(flow), |text| Err(ServerError(text)))
 }
 
 /// Returns the shards needed by the queued commands and the watched keys.

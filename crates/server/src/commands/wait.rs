@@ -7,7 +7,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::acks::{AckCondition, NO_AOF};
 use holdfast_engine::blocking::{self, ForAcks};
 use holdfast_engine::session::{BlockedCommand, Flow, Replies};
@@ -23,6 +23,7 @@ const WAIT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "wait",
         arity: 3,
+        scope: Scope::Primaries(Merge::Min),
         flags: flags!(Flags: BLOCKING, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Generic,
@@ -41,6 +42,7 @@ const WAITAOF: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "waitaof",
         arity: 4,
+        scope: Scope::Primaries(Merge::Min),
         flags: flags!(Flags: BLOCKING, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Generic,

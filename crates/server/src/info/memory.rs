@@ -30,7 +30,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         .help("used_memory relative to its peak."),
         gauge("used_memory_overhead", Bytes, s.overhead()).help("Memory used for anything but data."),
         gauge("used_memory_startup", Bytes, s.server.startup_memory).help("Memory in use at startup."),
-        gauge("used_memory_dataset", Bytes, s.dataset()).help("Memory used for data."),
+        gauge("used_memory_dataset", Bytes, s.dataset())
+            .help("Memory used for keys, values, indexes and function libraries. maxmemory limits it."),
         gauge(
             "used_memory_dataset_perc",
             Percent,
@@ -122,14 +123,12 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("used_memory_rss divided by used_memory."),
         gauge("mem_fragmentation_bytes", Bytes, minus(s.rss, s.used))
             .help("used_memory_rss minus used_memory."),
-        gauge(
-            "mem_not_counted_for_evict",
-            Bytes,
-            s.server.engine.uncounted_bytes(),
-        )
-        .help("Memory that does not count toward maxmemory."),
-        gauge("mem_thread_buffers", Bytes, s.server.engine.thread_bytes())
-            .help("Buffers and statistics of the threads. Part of mem_not_counted_for_evict."),
+        gauge("mem_not_counted_for_evict", Bytes, s.used.saturating_sub(s.data))
+            .help("Memory that does not count toward maxmemory."),
+        gauge("mem_reserve", Bytes, s.server.engine.reserve().bytes())
+            .help("Memory beside maxmemory for everything that is not data."),
+        gauge("mem_queries", Bytes, s.server.search.query_budget().pool.bytes())
+            .help("Memory of large search queries and of cursors."),
         gauge("mem_replication_backlog", Bytes, {
             let extent = s.server.engine.log.extent();
             extent.stored() - extent.held

@@ -66,6 +66,8 @@ pub struct Snapshot<'a> {
     pub rates: Rates,
     /// Bytes in use.
     pub used: u64,
+    /// The bytes that count toward `maxmemory`.
+    pub data: u64,
     /// Peak memory usage, in bytes.
     pub peak: u64,
     /// Allocator statistics.
@@ -144,6 +146,7 @@ impl<'a> Snapshot<'a> {
             is_clustered: server.cluster.get().is_some(),
             steady_ms,
             totals: server.engine.totals(),
+            data: holdfast_base_memory::data::total(),
             rates: *server.rates.lock(),
             used,
             peak: server
@@ -161,12 +164,9 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    /// Returns the non-data memory in bytes: startup memory, tables, connections and the replication log.
+    /// Returns the memory that is not data, in bytes.
     pub fn overhead(&self) -> u64 {
-        let tables: usize = self.databases.iter().map(|db| db.overhead).sum();
-        self.server.startup_memory
-            + (tables + self.connections.memory) as u64
-            + self.server.engine.log.extent().stored()
+        self.used.saturating_sub(self.data)
     }
 
     /// Returns the size of the messages that wait to be sent on the cluster bus.
@@ -177,7 +177,7 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the dataset size in bytes.
     pub fn dataset(&self) -> u64 {
-        self.used.saturating_sub(self.overhead())
+        self.data
     }
 
     /// Returns the dataset size as a percentage of the memory allocated since startup.

@@ -23,10 +23,10 @@ use holdfast_base_net::stream::ClientStream;
 use holdfast_base_threads::event_loop;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
-use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::stats::Counters;
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::{READ_BUFFER, Worker};
 use holdfast_replication::primary::Attachment;
 use holdfast_replication::primary::link::ReplicaLink;
@@ -50,6 +50,11 @@ const MAX_UNAUTHENTICATED_INPUT_BYTES: usize = 2 * READ_BUFFER;
 /// A buffer larger than this many bytes is freed after use.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
+/// The last reply to a client that is disconnected for its buffers.
+const TOO_MUCH_MEMORY: &[u8] =
+    b"-ERR the request needs more than the clients' share of the memory beside maxmemory. Send less \
+    at a time, give the server more memory, or set maxmemory-clients\r\n";
+
 /// A client connection, driven as a future by its worker.
 #[derive(Debug)]
 pub struct Connection {
@@ -67,10 +72,6 @@ pub struct Connection {
     /// Buffered input. The bytes from index `taken` onward have not been executed yet.
     backlog: Vec<u8>,
     taken: usize,
-    /// The bytes of input and state that were last reported as client buffers.
-    held_bytes: usize,
-    /// The capacity of the backlog while it is taken out to run its commands.
-    running_backlog_bytes: usize,
     waiting: Waiting,
     /// Index of the event loop that serves this connection.
     lane: u16,
@@ -115,8 +116,7 @@ impl Connection {
             era: 0,
             backlog: Vec::new(),
             taken: 0,
-            held_bytes: 0,
-            running_backlog_bytes: 0,
+
             waiting: Waiting::Nothing,
             lane: 0,
             has_read_big_arg: false,
@@ -164,6 +164,12 @@ impl Connection {
                 }
                 if self.session.client.overflowed() {
                     self.note_overflow(self.session.client.mail_len());
+                } else if self.session.client.is_killed_for_memory()
+                    && self.pending() == 0
+                    && !self.owes_replies()
+                {
+                    self.out.buffer().extend_from_slice(TOO_MUCH_MEMORY);
+                    self.out.settle();
                 } else if self.has_mail() {
                     // Try to deliver the messages that were queued before the client was killed. Send only as much as
                     // the socket accepts immediately.
@@ -212,9 +218,7 @@ impl Connection {
                 };
             }
             if !self.poll_waiting(cx) {
-                // Do not read ahead while the client waits for eviction. Buffered input uses memory, so even more keys
-                // would be evicted.
-                if !self.waiting.is_for_eviction() && self.poll_read_ahead(cx).is_ready() {
+                if !self.has_enough_input() && self.poll_read_ahead(cx).is_ready() {
                     return Poll::Ready(());
                 }
                 // There is no need to check the mailbox again, because a message that arrived in the meantime has
@@ -296,12 +300,12 @@ impl Connection {
         Worker::with(|w, _| {
             w.begin_batch();
             let backlog = std::mem::take(&mut self.backlog);
-            self.running_backlog_bytes = backlog.capacity();
+
             let end = backlog.len().min(self.taken + BACKLOG_STEP_BYTES);
             let mut input = &backlog[self.taken..end];
             self.run(&mut input, w, cx);
             self.taken = end - input.len();
-            (self.backlog, self.running_backlog_bytes) = (backlog, 0);
+            self.backlog = backlog;
             if self.taken == self.backlog.len() {
                 self.backlog.clear();
                 self.taken = 0;
@@ -411,23 +415,25 @@ impl Connection {
         engine.stats.add(engine.rows.of(RowOwner::Shared), &mut counters);
     }
 
-    /// Enforces the limit on client memory, and keeps this connection's input and state from counting toward `maxmemory`.
-    fn note_memory(&mut self) {
-        let Session {
-            engine,
-            client,
-            decoder,
-            ..
-        } = &self.session;
+    /// Enforces the limit on client memory.
+    fn note_memory(&self) {
+        let Session { engine, client, .. } = &self.session;
         engine.client_memory.note(&engine.clients, client);
-        let held = match self.backlog.capacity() + self.running_backlog_bytes + decoder.allocated() {
-            0 => client.state_bytes(),
-            input => client.state_bytes() + memory::size_class(input),
+    }
+
+    /// Returns `true` if the connection should read no more input while its command waits. A blocked command may wait
+    /// forever, so its connection must keep reading to notice a disconnect. So must one whose client does not read its
+    /// replies, because that client may be stuck in a write.
+    fn has_enough_input(&self) -> bool {
+        let waits_long = match &self.waiting {
+            Waiting::Retry {
+                reason: WaitReason::Relay,
+                ..
+            } => self.session.relay_status().is_blocked,
+            Waiting::Retry { .. } => false,
+            Waiting::Nothing | Waiting::Keys { .. } => true,
         };
-        if held != self.held_bytes {
-            memory::note_client_buffers(held as i64 - std::mem::replace(&mut self.held_bytes, held) as i64);
-            memory::publish();
-        }
+        !waits_long && self.backlog.len() - self.taken >= READ_BUFFER && self.pending() <= self.output_high()
     }
 }
 
@@ -452,7 +458,6 @@ impl Drop for Connection {
             blocking::cancel(&self.session.engine, waiter);
         }
         self.session.close();
-        memory::note_client_buffers(-(self.held_bytes as i64));
     }
 }
 

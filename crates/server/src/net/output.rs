@@ -16,7 +16,6 @@
 use std::collections::VecDeque;
 
 use holdfast_engine::gate::Open;
-use holdfast_engine::memory;
 
 /// An output buffer larger than this many bytes is freed after use. The limit is small because every connection has its
 /// own buffer.
@@ -32,8 +31,6 @@ pub struct Output {
     marks: VecDeque<Mark>,
     /// The log offset that the connection is waiting for, if any. The connection is woken once that offset is durable.
     asked: Option<u64>,
-    /// Buffer size last reported to [`memory::note_client_buffers`], in bytes.
-    noted: usize,
 }
 
 /// A range of output that may be sent only when the log is durable up to `offset`.
@@ -79,7 +76,6 @@ impl Output {
             Some(last) if last.offset >= offset && (last.wrote || !wrote) => last.end = end,
             Some(_) | None => self.marks.push_back(Mark { offset, end, wrote }),
         }
-        self.note_size();
     }
 
     /// Records that the newly appended bytes do not depend on any write. They can be sent as soon as all earlier output
@@ -87,16 +83,6 @@ impl Output {
     pub fn settle(&mut self) {
         if self.marks.is_empty() {
             self.free = self.bytes.len();
-        }
-        self.note_size();
-    }
-
-    /// Reports the buffer's size to the memory accounting, so that unsent replies do not count toward `maxmemory`.
-    fn note_size(&mut self) {
-        let size = memory::size_class(self.bytes.capacity());
-        if size != self.noted {
-            memory::note_client_buffers(size as i64 - self.noted as i64);
-            self.noted = size;
         }
     }
 
@@ -147,7 +133,6 @@ impl Output {
             let sent = std::mem::take(&mut self.sent);
             self.free -= sent;
             self.marks.iter_mut().for_each(|mark| mark.end -= sent);
-            self.note_size();
         }
     }
 
@@ -163,15 +148,7 @@ impl Output {
             if self.bytes.capacity() > MAX_KEPT_BUFFER_BYTES {
                 self.bytes = Vec::new();
             }
-            self.note_size();
         }
-    }
-}
-
-impl Drop for Output {
-    fn drop(&mut self) {
-        self.bytes = Vec::new();
-        self.note_size();
     }
 }
 

@@ -67,7 +67,12 @@ fn a_background_deletion_is_not_hidden_from_the_last_client_by_noloop() {
     fixture.run(&mut s, "HELLO 3\nSET k v\nCLIENT TRACKING ON NOLOOP\nGET k");
     let (engine, shard) = (fixture.w.engine_handle(), shard_of(&fixture, b"k"));
     fixture.w.begin_batch();
-    execute::delete_keys(&mut fixture.w, 0, &[b"k"], &mut engine.keyspace.lock_one(shard));
+    execute::delete_keys(
+        &mut fixture.w,
+        0,
+        &[execute::Removable::in_dropped_slot(b"k")],
+        &mut engine.keyspace.lock_one(shard),
+    );
     execute::react(&mut fixture.w);
     fixture.w.end_batch();
     assert_deletion_is_noted(&fixture, "a deletion by the server");

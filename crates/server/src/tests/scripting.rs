@@ -104,6 +104,24 @@ fn a_script_whose_source_names_its_keys_is_declared_from_the_start() {
 }
 
 #[test]
+fn a_script_that_changes_a_large_filter_can_restart() {
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "BF.RESERVE f 0.01 1000000");
+    let script = "local added = redis.call(ARGV[1], KEYS[1], ARGV[2]) if ARGV[3] then redis.call('incr', ARGV[3]) end return added";
+    assert_eq!(
+        eval(&mut fixture, &mut s, script, &["1", "f", "BF.ADD", "a"]),
+        ":1 "
+    );
+    assert!(is_declared(&fixture, script));
+    assert_eq!(
+        eval(&mut fixture, &mut s, script, &["1", "f", "BF.ADD", "b", "other"]),
+        ":1 "
+    );
+    assert_eq!(fixture.run(&mut s, "BF.CARD f\nGET other"), ":2 $1 1 ");
+}
+
+#[test]
 fn select_in_a_script_does_not_leak() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
@@ -162,8 +180,7 @@ fn many_scripts_on_many_threads_count_right() {
         let reply = eval(fixture, s, &script, &["0"]);
         reply.trim().trim_start_matches(':').parse().unwrap()
     };
-    // Each script writes before it accesses the undeclared key. A script that has written cannot be restarted, so it
-    // must run to completion. No INCR is lost or repeated.
+    // Each script writes before it accesses the undeclared key. It is undone and restarted, so no INCR is lost or repeated.
     assert_eq!(failed, 0);
     assert_eq!(sum(&mut fixture, &mut s, "own*"), THREADS * RUNS);
     assert_eq!(sum(&mut fixture, &mut s, "o[0-9]"), THREADS * (RUNS - 50));

@@ -2,8 +2,8 @@
 
 use std::task::{Context, Waker};
 
-use holdfast_engine::WritePause;
 use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 
 use super::*;
 
@@ -32,12 +32,12 @@ fn a_paused_command_runs_when_the_last_pause_ends() {
     let mut fixture = ServerFixture::new();
     let (engine, mut admin) = (Arc::clone(&fixture.server.engine), fixture.session());
     fixture.run(&mut admin, "CLIENT PAUSE 100000000 WRITE");
-    engine.set_write_pause(WritePause::Failover, true);
+    let stop = WriteStop::paused(&engine, StopCause::Failover);
     let mut s = fixture.waiting("INCR k");
     fixture.run(&mut admin, "CLIENT UNPAUSE");
     assert_eq!(fixture.resume(&mut s), "");
     assert!(s.client.has_flag(flag::BLOCKED));
-    engine.set_write_pause(WritePause::Failover, false);
+    drop(stop);
     assert_eq!(fixture.resume(&mut s), ":1 ");
     assert!(!s.client.has_flag(flag::BLOCKED));
 }
@@ -101,4 +101,46 @@ fn a_command_frees_its_thread_when_a_slow_command_narrows_its_lock_late() {
         fixture.waiting("INCR k");
         step.wait();
     });
+}
+
+#[test]
+fn a_waiting_task_is_idle_until_a_wakeup_its_deadline_or_the_shutdown() {
+    use std::time::{Duration, Instant};
+
+    use holdfast_base_threads::control::block_on;
+    use holdfast_engine::wait::WaitReason::*;
+
+    let engine = Arc::clone(&ServerFixture::new().server.engine);
+    for reason in [
+        Throttle,
+        Cooling,
+        SlowCommand,
+        Cluster,
+        Bus,
+        Replication,
+        Index,
+        Release,
+        Pause,
+    ] {
+        let mut attempts = 0;
+        let never = || {
+            attempts += 1;
+            Err::<(), _>(reason.until_woken())
+        };
+        let deadline = Instant::now() + Duration::from_millis(20);
+        assert_eq!(block_on(engine.retry_until(Some(deadline), never)), None);
+        assert!(attempts <= 3, "{reason:?}: {attempts}");
+
+        let mut results = [Err(reason.until_woken()), Err(reason.until_woken()), Ok(7)].into_iter();
+        let woken = || {
+            engine.waits.wake(reason);
+            results.next().expect("the last one has ended the wait")
+        };
+        assert_eq!(block_on(engine.retry_until(None, woken)), Some(7));
+    }
+    let shut_down = || {
+        engine.shutdown.cancel();
+        Err::<(), _>(Pause.until_woken())
+    };
+    assert_eq!(block_on(engine.retry_until(None, shut_down)), None);
 }

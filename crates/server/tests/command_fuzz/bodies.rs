@@ -179,6 +179,7 @@ fn run(keyspace: &Keyspace, words: &Words, on_expired: OnExpired) -> (RespValue,
         let mut data = Data::new(locked, 0, NOW_MS, &mut effects, rng);
         (data.on_expired, data.is_write) = (on_expired, entry.is(Flags::WRITE));
         let mut ctx = Ctx {
+            port: Default::default(),
             data,
             reply: &mut reply,
             log: &mut log,

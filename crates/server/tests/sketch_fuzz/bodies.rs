@@ -168,6 +168,7 @@ impl Node {
             data.on_expired = OnExpired::Ignore;
         }
         let mut ctx = Ctx {
+            port: Default::default(),
             data,
             reply: &mut reply,
             log: &mut log,

@@ -6,9 +6,9 @@
 use super::{ColdRecord, ColdRef, ColdValue, CoolNode, NodePosition};
 use crate::encoding::entry::Entry;
 use crate::encoding::packed_table::hash::hash;
-use crate::encoding::table::{KeyTable, Pos};
+use crate::encoding::table::{EntryMut, KeyTable, Pos};
 use crate::keyspace::{Db, Keyspace, Locked, Shard};
-use crate::value::{Value, ValueMut, ValueRef};
+use crate::value::{Value, ValueRef};
 
 /// Holds an entry for each key that has not changed since a certain moment. Any change to the key removes the entry.
 ///
@@ -36,7 +36,7 @@ impl Db {
 
     /// Replaces a hot value with its cold copy. Returns the hot entry, or `None` if there is no copy.
     pub(super) fn restore_copy(&mut self, pos: Pos) -> Option<Entry> {
-        let entry = self.table.get_mut(pos);
+        let mut entry = self.table.get_mut(pos);
         if self.copies.get(entry.key())?.cold().is_none() || entry.is_being_saved() {
             return None;
         }
@@ -46,10 +46,12 @@ impl Db {
 
     /// Replaces a value with `cold`, which must be equal to it. Returns the old entry.
     pub(super) fn install(&mut self, pos: Pos, cold: ColdRef<'_>) -> Option<Entry> {
-        let entry = self.table.get_mut(pos);
+        let mut entry = self.table.get_mut(pos);
         self.copies.remove(entry.key());
-        (!entry.is_being_saved())
-            .then(|| entry.swap_payload(cold.to_entry(entry.key(), entry.expire_at_ms())))
+        (!entry.is_being_saved()).then(|| {
+            let cold = cold.to_entry(entry.key(), entry.expire_at_ms());
+            entry.swap_payload(cold)
+        })
     }
 }
 
@@ -104,26 +106,27 @@ impl Locked<'_> {
         }
     }
 
-    /// Returns the value of a locked key for cooling its nodes, which is no change.
-    pub(super) fn value_to_cool(&mut self, db: u32, key: &[u8]) -> Option<ValueMut<'_>> {
+    /// Returns the entry of a locked key for cooling its nodes, which is no change.
+    pub(super) fn entry_to_cool(&mut self, db: u32, key: &[u8]) -> Option<EntryMut<'_>> {
         let (keyspace, hash) = (self.keyspace(), self.keyspace().hash(key));
         let table = &mut self.shard(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
-        Some(table.get_mut(table.find(hash.hash, key)?).value_mut())
+        Some(table.get_mut(table.find(hash.hash, key)?))
     }
 
     /// Makes all nodes of a locked key cold if it has several. Tests use this.
     pub fn cool_nodes(&mut self, db: u32, key: &[u8], cool: &mut CoolNode<'_>) {
-        let nodes = self.value_to_cool(db, key).and_then(ValueMut::nodes);
-        if nodes.is_some_and(|nodes| nodes.nodes_from(0).nth(1).is_some())
-            && let Some(value) = self.value_to_cool(db, key)
+        if let Some(mut entry) = self.entry_to_cool(db, key)
+            && (entry.value().nodes()).is_some_and(|nodes| nodes.nodes_from(0).nth(1).is_some())
         {
-            value.cool_nodes(cool);
+            entry.value_mut().cool_nodes(cool);
         }
     }
 
     /// Makes those of a locked key's nodes at `positions` cold that have not changed since they were on disk.
     pub fn release_nodes(&mut self, db: u32, key: &[u8], positions: &[NodePosition]) {
-        if let Some(nodes) = self.value_to_cool(db, key).and_then(ValueMut::nodes) {
+        if let Some(mut entry) = self.entry_to_cool(db, key)
+            && let Some(nodes) = entry.value_mut().nodes()
+        {
             positions.iter().for_each(|position| nodes.release(*position));
         }
     }

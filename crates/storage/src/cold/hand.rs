@@ -163,7 +163,7 @@ impl Hand {
                 if matches!(rule, CoolingRule::LeastUsed { .. })
                     && d.table.get(pos).value().is_long(max_bytes)
                 {
-                    let entry = d.table.get_mut(pos);
+                    let entry = d.table.get_mut_unmeasured(pos);
                     let is_used = is_spared(entry);
                     self.long.push(LongValue::of_key(db, entry.key(), is_used));
                     continue;
@@ -239,7 +239,7 @@ impl<T> HandStep<T> {
 
     /// Applies `rule` to one key. Returns the size of its value if that must be encoded.
     fn choose(&mut self, db: &mut Db, pos: Pos, rule: CoolingRule, max_bytes: usize) -> Option<usize> {
-        let entry = db.table.get_mut(pos);
+        let entry = db.table.get_mut_unmeasured(pos);
         match rule {
             CoolingRule::Idle {
                 min_idle_ms,

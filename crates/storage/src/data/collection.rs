@@ -18,6 +18,8 @@ pub trait Collection: Sized {
     fn empty() -> Self;
     /// Returns `true` if the collection is empty, in which case its key is removed.
     fn is_empty(&self) -> bool;
+    /// Returns the heap usage in bytes, apart from a constant.
+    fn heap_bytes(&self) -> usize;
     /// Wraps the collection in a value.
     fn into_value(self) -> Value;
     /// Extracts the collection from a value. Returns `None` if the value has another type.
@@ -38,6 +40,10 @@ macro_rules! collection {
             #[inline]
             fn is_empty(&self) -> bool {
                 self.len() == 0
+            }
+            #[inline]
+            fn heap_bytes(&self) -> usize {
+                self.memory_usage()
             }
             fn into_value(self) -> Value {
                 Value::$t(self)
@@ -82,6 +88,9 @@ impl Collection for Stream {
     fn is_empty(&self) -> bool {
         false
     }
+    fn heap_bytes(&self) -> usize {
+        self.memory_usage()
+    }
     fn into_value(self) -> Value {
         Value::Stream(self)
     }
@@ -123,6 +132,10 @@ impl<T: ExtensionCollection> Collection for T {
     fn is_empty(&self) -> bool {
         self.elements() == 0
     }
+    fn heap_bytes(&self) -> usize {
+        self.memory_usage()
+    }
+
     fn into_value(self) -> Value {
         Value::Extension(Extension::new(self))
     }

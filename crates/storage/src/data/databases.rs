@@ -2,6 +2,8 @@
 //!
 //! Must not know: commands, replies, the log.
 
+use holdfast_base_memory::request;
+
 use super::Data;
 use crate::effects::{DatabaseChange, Event, Garbage};
 use crate::value::{Kind, Value};
@@ -27,6 +29,8 @@ impl Data<'_, '_> {
     /// removed key are notified. The command is propagated even if there were no keys.
     pub fn flush(&mut self, db: Option<u32>) -> u64 {
         debug_assert!(self.locked.holds_all(), "a flush takes every shard");
+        request::begin_change();
+        self.effects.keep_changes();
         let databases = match db {
             Some(db) => db..db + 1,
             None => 0..self.keyspace().databases(),
@@ -51,7 +55,7 @@ impl Data<'_, '_> {
                     Some(cut) if shard.dbs[db as usize].unwalked.is_some() => {
                         cut.emptied(shard.dbs[db as usize].cut_db, table);
                     }
-                    Some(_) | None => self.effects.garbage.push(Garbage::Table(table)),
+                    Some(_) | None => self.effects.garbage.push(Garbage::table(table)),
                 }
             }
         }
@@ -73,8 +77,8 @@ impl Data<'_, '_> {
                 let h = keyspace.hash(&key);
                 let s = keyspace.shard_of(h.slot);
                 if let Some(pos) = self.locked.shard(s).dbs[db as usize].table.find(h.hash, &key) {
-                    let value = self.remove_at(db, s, pos, &key).0;
-                    super::discard(self.effects, value);
+                    let entry = self.remove_at(db, s, pos, &key);
+                    super::discard_entry(self.effects, entry);
                     removed += 1;
                 }
             }
@@ -91,6 +95,8 @@ impl Data<'_, '_> {
     /// a stream and no longer exists.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
+        request::begin_change();
+        self.effects.keep_changes();
         self.effects.dirty += 1;
         if a == b {
             return;

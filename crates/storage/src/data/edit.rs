@@ -5,14 +5,15 @@
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
-use super::{Collection, Data, WrongType, discard, note_touched, remove_entry, save_pre_image};
+use super::journal::OldState;
+use super::{Collection, Data, ExtensionCollection, WrongType, note_touched, remove_entry, save_pre_image};
 use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
 use crate::features::DataFeatures;
 use crate::field_expiry::NextExpiry;
 use crate::keyspace::{Keyspace, Shard};
 use crate::snapshot::SnapshotCut;
-use crate::value::{Kind, ValueMut};
+use crate::value::{Kind, ValueMut, ValueRef};
 
 /// A guard for modifying a collection. Release the guard with [`Edit::finish`] or [`Edit::unchanged`]. Both methods
 /// remove the key if the collection is empty.
@@ -28,6 +29,10 @@ pub struct Edit<'d, T: Collection> {
     unannounced: bool,
     new: bool,
     done: bool,
+    /// True while the journal needs to know what this edit destroys.
+    needs_undo: bool,
+    /// The collection's size in bytes before its first change. `None` until then.
+    bytes_before: Option<usize>,
     /// The earliest expiry among the elements of a hash or set before this edit.
     next_expiry: Option<NextExpiry>,
     /// The [`DataFeatures`] that a stream used before this edit. They determine which RDB version can store the value.
@@ -85,6 +90,8 @@ impl Data<'_, '_> {
         Edit {
             keyspace,
             shard,
+            needs_undo: self.effects.journal.needs(db, key),
+            bytes_before: None,
             effects: self.effects,
             next_expiry,
             features,
@@ -177,14 +184,21 @@ impl<T: Collection> Edit<'_, T> {
     pub fn unchanged(mut self) {
         self.close();
         if self.new || self.is_empty() {
-            self.remove();
+            self.remove_key();
         }
     }
 
-    /// Marks the edit as finished. Updates the database's index of expiring elements, and its counts of the keys that
-    /// need a newer RDB version.
+    /// Marks the edit as finished. Updates the count of data, the database's index of expiring elements, and its counts of
+    /// the keys that need a newer RDB version.
     fn close(&mut self) {
         self.done = true;
+        if let Some(before) = self.bytes_before {
+            let after = self.heap_bytes();
+            self.shard.dbs[self.db as usize].table.note_resized(before, after);
+            if T::KIND == Kind::Stream && self.effects.journal.needs(self.db, self.key) {
+                self.exchange_old_nodes();
+            }
+        }
         if matches!(T::KIND, Kind::Hash | Kind::Set) {
             let db = &mut self.shard.dbs[self.db as usize];
             let next_expiry = db.table.get(self.pos).next_element_expiry();
@@ -217,7 +231,7 @@ impl<T: Collection> Edit<'_, T> {
             self.effects.event(self.db, event, self.key);
         }
         if self.is_empty() {
-            self.remove();
+            self.remove_key();
             if !self.unannounced && event.is_some() {
                 self.effects.event(self.db, Event::DEL, self.key);
             }
@@ -232,10 +246,10 @@ impl<T: Collection> Edit<'_, T> {
         }
     }
 
-    fn remove(&mut self) {
+    fn remove_key(&mut self) {
         save_pre_image(self.shard, self.db, self.pos);
         let entry = remove_entry(self.keyspace, &mut self.shard.dbs[self.db as usize], self.pos);
-        discard(self.effects, entry.into_value());
+        self.effects.retire(self.db, self.key, entry);
     }
 }
 
@@ -259,17 +273,94 @@ impl<T: Collection> Deref for Edit<'_, T> {
     }
 }
 
+impl<T: Collection> Edit<'_, T> {
+    /// Returns the collection for a change whose earlier state the caller has saved.
+    #[inline]
+    pub(super) fn unsaved(&mut self) -> &mut T {
+        if self.bytes_before.is_none() {
+            save_pre_image(self.shard, self.db, self.pos);
+            self.bytes_before = Some(self.heap_bytes());
+        }
+        let entry = self.shard.dbs[self.db as usize]
+            .table
+            .get_mut_unmeasured(self.pos);
+        T::of_mut(entry.value_mut()).expect("the type was checked when the Edit was created")
+    }
+
+    /// Returns `true` if the caller must pass what it destroys to [`Self::save_part`]. A collection in a compact encoding
+    /// is saved as a whole instead, which also keeps its order.
+    #[inline]
+    pub(super) fn saves_parts(&mut self) -> bool {
+        if self.needs_undo && !matches!(self.value().encoding(), "hashtable" | "skiplist" | "quicklist") {
+            self.save_whole();
+        }
+        self.needs_undo
+    }
+
+    pub(super) fn save_part(&mut self, old: OldState) {
+        self.effects.journal.push(self.db, self.key, old);
+    }
+
+    pub(super) fn value(&self) -> ValueRef<'_> {
+        self.shard.dbs[self.db as usize].table.get(self.pos).value()
+    }
+
+    /// Lets the journal undo any change that this edit makes.
+    #[inline(never)]
+    fn save_whole(&mut self) {
+        self.needs_undo = false;
+        self.unsaved();
+        let entry = self.shard.dbs[self.db as usize]
+            .table
+            .get_mut_unmeasured(self.pos);
+        let journal = &mut self.effects.journal;
+        if let ValueMut::Stream(stream) = entry.value_mut() {
+            if journal.stream(self.db, self.key).is_none() {
+                journal.push(self.db, self.key, OldState::Stream(Box::new(stream.save())));
+            }
+            self.exchange_old_nodes();
+        } else {
+            journal.push(self.db, self.key, OldState::copy(entry));
+        }
+    }
+
+    fn exchange_old_nodes(&mut self) {
+        let entry = self.shard.dbs[self.db as usize]
+            .table
+            .get_mut_unmeasured(self.pos);
+        if let (ValueMut::Stream(stream), Some(old)) =
+            (entry.value_mut(), self.effects.journal.stream(self.db, self.key))
+        {
+            stream.exchange_old_nodes(old);
+        }
+    }
+}
+
+impl<T: ExtensionCollection> Edit<'_, T> {
+    /// Calls `change`, which returns a function that undoes it. That saves the journal a duplicate of the value. The second
+    /// argument of `change` is `false` if the function will not be called.
+    pub fn change_with_undo<U>(&mut self, change: impl FnOnce(&mut T, bool) -> U)
+    where
+        U: FnOnce(&mut T) + Send + Sync + 'static,
+    {
+        let needs_undo = self.needs_undo;
+        let undo = change(self.unsaved(), needs_undo);
+        if needs_undo {
+            self.save_part(OldState::Extension(Box::new(|value| {
+                undo(value.downcast_mut().expect("later changes have been undone"));
+            })));
+        }
+    }
+}
+
+/// Allows any change. The journal then saves the whole value, unless it is a stream. The methods in `elements.rs` save less.
 impl<T: Collection> DerefMut for Edit<'_, T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
-        save_pre_image(self.shard, self.db, self.pos);
-        T::of_mut(
-            self.shard.dbs[self.db as usize]
-                .table
-                .get_mut(self.pos)
-                .value_mut(),
-        )
-        .expect("the type was checked when the Edit was created")
+        if self.needs_undo {
+            self.save_whole();
+        }
+        self.unsaved()
     }
 }
 
@@ -280,7 +371,10 @@ impl<T: Collection> Drop for Edit<'_, T> {
                 std::thread::panicking(),
                 "an Edit must be finished or given back as unchanged"
             );
-            self.record(None, 1);
+            // A command that is refused for its memory unwinds before its first change.
+            if self.new || self.bytes_before.is_some() {
+                self.record(None, 1);
+            }
         }
         if T::KIND == Kind::Hash {
             self.effects.subkeys.clear();

@@ -4,6 +4,9 @@
 //! are hidden from reads. The limit keeps clients from stalling when many elements expire together. A write that uses
 //! the elements removes all the expired ones.
 
+use holdfast_base_memory::request;
+
+use super::journal::OldState;
 use super::{Collection, Data, OnExpired, note_touched};
 use crate::effects::{Class, Event, FieldRemoval, RemovalCause};
 use crate::encoding::table::Pos;
@@ -46,7 +49,7 @@ impl Data<'_, '_> {
         // A reader on another thread may have hidden elements at a later time than this command's.
         match self.locked.shard(s).dbs[self.db as usize]
             .table
-            .get_mut(pos)
+            .get_mut_unmeasured(pos)
             .value_mut()
         {
             ValueMut::Hash(hash) => hash.hide_until(i64::MIN),
@@ -70,11 +73,12 @@ impl Data<'_, '_> {
     #[cold]
     pub(super) fn expire_fields(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
         let entry = self.locked.shard(s).dbs[db as usize].table.get(pos);
-        let is_live = match entry.next_element_expiry() {
+        let next = entry.next_element_expiry();
+        let is_live = request::uninterrupted(|| match next {
             None => true,
             Some(next) if next.is_set => self.expire_elements::<SetMembers>(db, s, pos, key),
             Some(_) => self.expire_elements::<HashFields>(db, s, pos, key),
-        };
+        });
         is_live.then_some((s, pos))
     }
 
@@ -91,8 +95,8 @@ impl Data<'_, '_> {
             super::save_pre_image(shard, db, pos);
         }
         let d = &mut shard.dbs[db as usize];
-        let value =
-            Expiring::<E>::of_mut(d.table.get_mut(pos).value_mut()).expect("the caller checked the type");
+        let value = Expiring::<E>::of_mut(d.table.get_mut_unmeasured(pos).value_mut())
+            .expect("the caller checked the type");
         if !removes {
             value.hide_until(if self.on_expired == OnExpired::Hide {
                 now_ms
@@ -114,8 +118,17 @@ impl Data<'_, '_> {
             return false;
         }
         value.hide_until(i64::MIN);
+        if self.effects.journal.needs(db, key) {
+            for name in value.due(now_ms, MAX_ELEMENTS_PER_LOOKUP) {
+                let old = OldState::element(d.table.get(pos).value(), &name);
+                self.effects.journal.push(db, key, old);
+            }
+        }
+        let mut entry = d.table.get_mut(pos);
+        let value = Expiring::<E>::of_mut(entry.value_mut()).expect("the caller checked the type");
         let fields = value.take_due(now_ms, MAX_ELEMENTS_PER_LOOKUP);
         value.hide_until(now_ms);
+        drop(entry);
         let after = d.table.get(pos).next_element_expiry();
         keyspace.note_fields(d, key, before, after);
         shard.touch(db, key);

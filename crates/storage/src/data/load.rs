@@ -2,7 +2,7 @@
 //!
 //! Must not know: files, formats.
 
-use super::{Data, discard};
+use super::{Data, discard_entry};
 use crate::encoding::entry::{Entry, MAX_INLINE_BYTES};
 use crate::value::Value;
 
@@ -26,15 +26,13 @@ impl Data<'_, '_> {
         access: Option<u32>,
         replace: bool,
     ) -> bool {
-        let (db, keyspace) = (self.db, self.keyspace());
-        let h = keyspace.hash(key);
-        let s = keyspace.shard_of(h.slot);
-        if let Some(pos) = self.locked.shard(s).dbs[db as usize].table.find(h.hash, key) {
+        let db = self.db;
+        if let Some((s, pos)) = self.locate(db, key) {
             if !replace {
                 return false;
             }
-            let old = self.remove_at(db, s, pos, key).0;
-            discard(self.effects, old);
+            let old = self.remove_at(db, s, pos, key);
+            discard_entry(self.effects, old);
         }
         let mut entry = match value {
             NewValue::Text(text) => {
@@ -44,13 +42,8 @@ impl Data<'_, '_> {
             NewValue::Value(value) => Entry::new(key, value, expire_at_ms),
         };
         entry.set_access(access.unwrap_or_else(|| self.access.fresh(self.now_ms)));
-        let shard = self.locked.shard(s);
-        entry.set_epoch(shard.epoch);
-        let d = &mut shard.dbs[db as usize];
-        d.note_added(&entry);
-        keyspace.note_fields(d, key, None, entry.next_element_expiry());
-        d.table.insert(h.hash, entry, |k| keyspace.table_hash(k));
-        if shard.is_awaited(db, key) {
+        let (s, _) = self.insert_as_is(db, key, entry);
+        if self.locked.shard(s).is_awaited(db, key) {
             self.effects.ready.push((db, key.into()));
         }
         true

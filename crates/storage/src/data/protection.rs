@@ -2,6 +2,7 @@
 //!
 //! Must not know: commands, how keys are chosen for eviction.
 
+use super::journal::OldState;
 use super::{Data, save_pre_image};
 use crate::access::Usage;
 use crate::encoding::entry::Entry;
@@ -53,15 +54,14 @@ impl Data<'_, '_> {
 
     /// Sets the protection of a key, even if it has expired. The caller records the change with [`Data::changed`].
     pub fn set_protection(&mut self, db: u32, key: &[u8], is_protected: bool) {
-        let hash = self.hash(key);
-        let s = self.keyspace().shard_of(hash.slot);
-        let shard = self.locked.shard(s);
-        let Some(pos) = shard.dbs[db as usize].table.find(hash.hash, key) else {
+        let Some((s, pos)) = self.locate(db, key) else {
             return;
         };
+        let shard = self.locked.shard(s);
         save_pre_image(shard, db, pos);
         let d = &mut shard.dbs[db as usize];
-        let entry = d.table.get_mut(pos);
+        let entry = d.table.get_mut_unmeasured(pos);
+        (self.effects.journal).note(db, key, || OldState::Protection(entry.is_protected()));
         d.protected.remove(entry);
         entry.set_usage(Usage::new(is_protected));
         d.protected.add(entry);

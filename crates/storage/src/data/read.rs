@@ -74,8 +74,10 @@ impl Data<'_, '_> {
 
     /// Records an access to an entry, and returns the entry.
     #[inline(always)]
-    pub(super) fn touch(&mut self, s: u16, pos: Pos) -> &mut Entry {
-        let entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
+    pub(super) fn touch(&mut self, s: u16, pos: Pos) -> &Entry {
+        let entry = self.locked.shard(s).dbs[self.db as usize]
+            .table
+            .get_mut_unmeasured(pos);
         self.access.record(entry, self.now_ms, self.rng);
         entry
     }

@@ -7,8 +7,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::journal::OldState;
 use super::text::edit_text;
-use super::{Data, Expiry, WrongType, discard, note_touched, record_change, save_pre_image};
+use super::{Data, Expiry, WrongType, note_touched, record_change, save_pre_image};
 use crate::effects::{Effects, Event};
 use crate::encoding::entry::{Entry, MAX_INLINE_BYTES};
 use crate::encoding::table::Pos;
@@ -115,7 +116,7 @@ impl Data<'_, '_> {
                 key,
                 expiry,
                 event,
-                |e, at| e.replace_int(i, at),
+                |e, at| e.overwrite_int(i, at),
                 |at| Entry::new(key, Value::Int(i), at),
             );
         }
@@ -124,7 +125,7 @@ impl Data<'_, '_> {
                 key,
                 expiry,
                 event,
-                |e, at| e.replace_str(value, at, false),
+                |e, at| e.overwrite_str(value, at, false),
                 |at| Entry::new_str(key, value, at, false),
             );
         }
@@ -163,9 +164,14 @@ impl Data<'_, '_> {
         let db = self.db as usize;
         let shard = self.locked.shard(s);
         save_pre_image(shard, self.db, pos);
-        let entry = shard.dbs[db].table.get_mut(pos);
-        if let Some(old) = entry.replace_int(new, entry.expire_at_ms()) {
-            discard(self.effects, old);
+        let table = &mut shard.dbs[db].table;
+        let entry = table.get_mut_unmeasured(pos);
+        let at = entry.expire_at_ms();
+        if self.effects.journal.needs(self.db, key) || !entry.overwrite_int(new, at) {
+            let old = table
+                .get_mut(pos)
+                .swap_payload(Entry::new(key, Value::Int(new), at));
+            self.effects.retire(self.db, key, old);
         }
         record_change(shard, self.effects, self.db, key, event);
         Ok(new)
@@ -219,12 +225,14 @@ impl EditStr<'_> {
     /// is true. No keyspace event is emitted if `event` is `None`.
     pub fn finish_if<R>(self, event: Option<Event>, change: impl FnOnce(&mut Vec<u8>) -> (bool, R)) -> R {
         save_pre_image(self.shard, self.db, self.pos);
-        let entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);
+        let mut entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);
+        (self.effects.journal).note(self.db, self.key, || old_text(&mut entry, &self.touches));
         if let ValueMut::Heap(text) = entry.value_mut() {
             text.note(&self.touches);
         }
         let (changed, result) =
-            edit_text(entry, change).expect("the type was checked when the Edit was created");
+            edit_text(&mut entry, change).expect("the type was checked when the Edit was created");
+        drop(entry);
         if changed {
             self.shard.touch(self.db, self.key);
             note_touched(self.effects, self.db, self.key);
@@ -254,4 +262,16 @@ fn as_string(value: Option<ValueRef<'_>>) -> Result<Option<StrRef<'_>>, WrongTyp
             | ValueRef::Extension(_),
         ) => Err(WrongType),
     }
+}
+
+/// Returns what undoes a change to the range `touches` of a string, and to its length.
+fn old_text(entry: &mut Entry, touches: &Range<usize>) -> OldState {
+    if let ValueRef::Heap(text) = entry.value() {
+        let text = text.as_slice();
+        let range = touches.start.min(text.len())..touches.end.min(text.len());
+        if range.len() < text.len() {
+            return OldState::Text(text.len(), range.start, text[range].into());
+        }
+    }
+    OldState::copy(entry)
 }

@@ -112,6 +112,6 @@ mod tests {
         let mut entry = Entry::new_str(&[b'k'; 16], &[b'v'; 30], None, false);
         edit_text(&mut entry, |text| text.extend_from_slice(b"ab"));
         assert_eq!(entry.allocation_size(), 56);
-        assert_eq!(entry.value().memory_usage(0), 0);
+        assert_eq!(entry.value().memory_usage(), 0);
     }
 }

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use holdfast_base_memory::request::uninterrupted;
+
 use super::{Collection, Data, OnExpired};
 use crate::cold::{ColdError, ColdRead, NeededNodes, NodePosition};
 use crate::encoding::entry::Entry;
@@ -102,7 +104,7 @@ impl Data<'_, '_> {
         let Some((s, pos)) = self.find_if(key, has_records) else {
             return Ok(());
         };
-        let entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
+        let mut entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
         let warming = &mut self.effects.warming;
         loop {
             let mut needed = NeededNodes::new(key, warming.max_bytes);
@@ -118,7 +120,7 @@ impl Data<'_, '_> {
             }
             warming.max_bytes = warming.max_bytes.saturating_sub(needed.bytes);
             (warming.warmed_nodes).push((key.into(), needed.cold.keys().copied().collect()));
-            nodes.warm(&needed)?;
+            uninterrupted(|| nodes.warm(&needed))?;
             if needed.is_final {
                 return Ok(());
             }
@@ -159,11 +161,12 @@ impl Data<'_, '_> {
         }
         for (s, pos) in places {
             let shard = self.locked.shard(s);
-            let entry = shard.dbs[db as usize].table.get_mut(pos);
+            let mut entry = shard.dbs[db as usize].table.get_mut(pos);
             let Some(cold) = entry.cold() else { continue };
-            let hot = Entry::new(entry.key(), cold.load()?, entry.expire_at_ms());
+            let hot = Entry::new(entry.key(), uninterrupted(|| cold.load())?, entry.expire_at_ms());
             warming.warmed.push((entry.key().into(), entry.access()));
             let copy = entry.swap_payload(hot);
+            drop(entry);
             shard.keep_copy(db, copy);
         }
         Ok(())

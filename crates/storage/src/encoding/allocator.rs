@@ -2,13 +2,14 @@
 //!
 //! `tikv_jemallocator` assumes that every allocation of 16 bytes or more is aligned to 16. That is not true for the
 //! classes of 24, 40 and 56 bytes. This wrapper rounds each size up to a multiple of its alignment, which selects a
-//! class with that alignment.
+//! class with that alignment. It also keeps the total of allocated bytes up to date (ADR 0085).
 //!
 //! Must not know: what the allocations contain.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
 
+use holdfast_base_memory::allocated::note_traffic;
 use tikv_jemallocator::Jemalloc;
 
 /// The value for `#[global_allocator]`. Never use `Jemalloc` directly.
@@ -20,25 +21,32 @@ pub struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        unsafe { Jemalloc.alloc(layout.pad_to_align()) }
+        let start = unsafe { Jemalloc.alloc(layout.pad_to_align()) };
+        note_traffic(layout.size());
+        start
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { Jemalloc.alloc_zeroed(layout.pad_to_align()) }
+        let start = unsafe { Jemalloc.alloc_zeroed(layout.pad_to_align()) };
+        note_traffic(layout.size());
+        start
     }
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        unsafe { Jemalloc.dealloc(start, layout.pad_to_align()) }
+        unsafe { Jemalloc.dealloc(start, layout.pad_to_align()) };
+        note_traffic(layout.size());
     }
 
     #[inline]
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        unsafe {
+        let start = unsafe {
             let new = Layout::from_size_align_unchecked(new_size, layout.align()).pad_to_align();
             Jemalloc.realloc(start, layout.pad_to_align(), new.size())
-        }
+        };
+        note_traffic(new_size.abs_diff(layout.size()));
+        start
     }
 }
 

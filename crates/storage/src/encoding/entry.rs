@@ -509,15 +509,24 @@ impl Entry {
     /// [`Value`].
     pub fn replace_str(&mut self, value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Option<Value> {
         debug_assert!(value.len() <= MAX_INLINE_BYTES);
-        let old = self.shape();
-        let new = EntryHeader::new(P_INLINE, old.klen, value.len(), expire_at_ms.is_some(), raw);
-        let fits = || old.vlen == new.vlen || old.layout() == new.layout();
-        if old.payload == P_INLINE && old.key_at() == new.key_at() && fits() {
-            self.write_header(new, expire_at_ms);
-            self.write_inline(new, value);
+        if self.overwrite_str(value, expire_at_ms, raw) {
             return None;
         }
         self.exchange(Self::new_str(self.key(), value, expire_at_ms, raw))
+    }
+
+    /// Sets a string and the expiry in place. Returns `false` and changes nothing if that would change the entry's size.
+    pub(crate) fn overwrite_str(&mut self, value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> bool {
+        let old = self.shape();
+        let new = EntryHeader::new(P_INLINE, old.klen, value.len(), expire_at_ms.is_some(), raw);
+        let fits = old.payload == P_INLINE
+            && old.key_at() == new.key_at()
+            && (old.vlen == new.vlen || old.layout() == new.layout());
+        if fits {
+            self.write_header(new, expire_at_ms);
+            self.write_inline(new, value);
+        }
+        fits
     }
 
     /// Replaces this entry with `new`, but keeps the access data and the epoch. Returns the old value if it owned an
@@ -535,18 +544,18 @@ impl Entry {
         std::mem::replace(self, new)
     }
 
-    /// Replaces the value with an integer. If the old value was also an integer, the entry is updated in place.
+    /// Like [`Self::overwrite_str`], for an integer.
     #[inline]
-    pub fn replace_int(&mut self, value: i64, expire_at_ms: Option<i64>) -> Option<Value> {
+    pub(crate) fn overwrite_int(&mut self, value: i64, expire_at_ms: Option<i64>) -> bool {
         let same_shape = self.expire_at_ms().is_some() == expire_at_ms.is_some();
-        if let (ValueMut::Int(v), true) = (self.value_mut(), same_shape) {
-            *v = value;
-            if expire_at_ms.is_some() {
-                self.set_expire_at_ms(expire_at_ms);
-            }
-            return None;
+        let (ValueMut::Int(v), true) = (self.value_mut(), same_shape) else {
+            return false;
+        };
+        *v = value;
+        if expire_at_ms.is_some() {
+            self.set_expire_at_ms(expire_at_ms);
         }
-        self.replace(Value::Int(value), expire_at_ms)
+        true
     }
 
     /// Converts a string value to a growable heap string and returns a mutable reference to it.
@@ -606,6 +615,15 @@ impl Entry {
     /// Frees the entry, and returns its value if that has allocations of its own to free. Copies nothing.
     pub(crate) fn into_owned(mut self) -> Option<Value> {
         self.take_owned()
+    }
+
+    /// Returns the heap usage of the entry and its value, in bytes. Takes constant time.
+    #[inline]
+    pub fn memory_usage(&self) -> usize {
+        match self.payload() {
+            P_INT | P_INLINE => self.shape().layout().size(),
+            _ => self.allocation_size() + self.value().memory_usage(),
+        }
     }
 
     /// Returns the bytes that are allocated for the entry, without those that its value reports.
@@ -940,7 +958,7 @@ mod tests {
                         (e.key(), text(&e), e.expire_at_ms()),
                         (&key[..], vb.clone(), None)
                     );
-                    e.replace_int(-5, Some(1));
+                    e.replace(Value::Int(-5), Some(1));
                     assert_eq!(
                         (e.key(), text(&e), e.expire_at_ms()),
                         (&key[..], b"-5".to_vec(), Some(1))

@@ -27,6 +27,7 @@ mod tests;
 
 use std::collections::HashSet;
 
+use holdfast_base_memory::request::checkpoint;
 use rand::{Rng, RngExt};
 
 pub use bucket::Entry;
@@ -243,7 +244,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         Some(taken)
     }
 
-    /// Returns the heap usage in bytes, excluding allocator overhead. Cheap, because the totals are maintained
+    /// Returns the heap usage in bytes. Cheap, because the totals are maintained
     /// incrementally.
     pub fn heap_bytes(&self) -> usize {
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
@@ -251,7 +252,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.chunks.capacity() * size_of::<Vec<PackedBucket>>()
             + (full + last) * size_of::<PackedBucket>()
             + self.sizes.packed
-            + self.sizes.large
+            + self.sizes.rest
     }
 
     /// Returns the number of allocations, as an estimate of how expensive the table is to drop.
@@ -477,7 +478,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.max_in_bucket = self.max_in_bucket.max(bucket.view::<VALUES>().len());
         self.sizes = Sizes {
             packed: self.sizes.packed + after.packed - before.packed,
-            large: self.sizes.large + after.large - before.large,
+            rest: self.sizes.rest + after.rest - before.rest,
             large_len: self.sizes.large_len + after.large_len - before.large_len,
         };
     }
@@ -543,6 +544,7 @@ impl<'a, const VALUES: bool> Iterator for PackedTableIter<'a, VALUES> {
             if self.next_bucket == self.table.buckets {
                 return None;
             }
+            checkpoint();
             let view = self.table.view(self.next_bucket);
             self.next_bucket += 1;
             self.view = Some((view, view.places()));

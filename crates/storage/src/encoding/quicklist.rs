@@ -20,14 +20,14 @@
 mod cold;
 mod iter;
 mod node;
-
-use std::collections::VecDeque;
+mod nodes;
 
 pub use cold::ListSearch;
 use iter::ListNodeIter;
 pub use iter::QuicklistIter;
 use node::ListNodeStorage;
 pub use node::{ListLimits, ListNode, NodeRef, remove_equal};
+use nodes::ListNodes;
 
 use super::listpack::{self, Item, Listpack};
 use super::relocate::{Defragment, Relocator};
@@ -49,7 +49,7 @@ pub enum ListEnd {
 /// existing nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Quicklist {
-    nodes: VecDeque<ListNode>,
+    nodes: ListNodes,
     len: usize,
     /// Counts the nodes removed from the front, minus those added there. Positions of cold nodes depend on it.
     origin: i64,
@@ -68,7 +68,7 @@ impl Quicklist {
 
     /// Creates a list of the elements of `nodes`, in order.
     pub fn from_nodes(nodes: impl IntoIterator<Item = ListNode>) -> Self {
-        let nodes: VecDeque<ListNode> = nodes.into_iter().filter(|node| node.count() > 0).collect();
+        let nodes: ListNodes = nodes.into_iter().filter(|node| node.count() > 0).collect();
         let len = nodes.iter().map(ListNode::count).sum();
         let mut list = Self {
             may_have_records: nodes.iter().any(|node| node.record().is_some()),
@@ -83,7 +83,7 @@ impl Quicklist {
     /// Returns a copy of the list that shares its nodes copy-on-write.
     pub fn fork(&mut self) -> Self {
         Self {
-            nodes: self.nodes.iter_mut().map(ListNode::fork).collect(),
+            nodes: (0..self.nodes.len()).map(|n| self.nodes.edit(n).fork()).collect(),
             ..*self
         }
     }
@@ -103,27 +103,9 @@ impl Quicklist {
         self.nodes.iter().map(ListNode::view)
     }
 
-    /// Returns the heap usage in bytes of the node array and the nodes. Node sizes are estimated from
-    /// `samples` nodes (0 means all).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        let samples = if samples == 0 {
-            self.nodes.len()
-        } else {
-            samples.min(self.nodes.len())
-        };
-        // Leave the first nodes out of the sample. Unlike most nodes of a long list, they are not in the dense form.
-        let skipped = UNCOMPACTED_END_NODES.min(self.nodes.len() - samples);
-        let seen: usize = self
-            .nodes
-            .iter()
-            .skip(skipped)
-            .take(samples)
-            .map(ListNode::memory_usage)
-            .sum();
-        let all = (seen as u128 * self.nodes.len() as u128)
-            .checked_div(samples as u128)
-            .unwrap_or(0);
-        all as usize + self.nodes.capacity() * size_of::<ListNode>()
+    /// Returns the heap usage in bytes.
+    pub fn memory_usage(&self) -> usize {
+        self.nodes.memory_usage()
     }
 
     /// If the list is a single packed node that is at most half full, removes and returns that node's listpack. An
@@ -149,10 +131,12 @@ impl Quicklist {
         if self.nodes.len() != 1 {
             return None;
         }
-        let ListNodeStorage::Packed(pack) = self.nodes.front_mut()?.inner.own() else {
+        if !matches!(self.nodes.edit(0).inner.own(), ListNodeStorage::Packed(_)) {
+            return None;
+        }
+        let ListNodeStorage::Packed(pack) = self.nodes.remove(0)?.inner else {
             return None;
         };
-        let pack = std::mem::take(pack);
         *self = Self::new();
         Some(pack)
     }
@@ -194,23 +178,17 @@ impl Quicklist {
 
     /// Adds an element at one end.
     pub fn push(&mut self, end: ListEnd, value: &[u8], limits: ListLimits) {
-        let added = match end {
-            ListEnd::Front => self
-                .nodes
-                .front_mut()
-                .is_some_and(|node| node.try_insert(0, value, limits)),
-            ListEnd::Back => self
-                .nodes
-                .back_mut()
-                .is_some_and(|node| node.try_insert(node.count(), value, limits)),
-        };
+        let added = self.nodes.end_mut(end).is_some_and(|mut node| {
+            let entry = if end == ListEnd::Front { 0 } else { node.count() };
+            node.try_insert(entry, value, limits)
+        });
         if !added {
             match end {
                 ListEnd::Front => {
-                    if let Some(full) = self.nodes.front_mut() {
+                    if let Some(mut full) = self.nodes.get_mut(0) {
                         full.restore_order();
                     }
-                    self.nodes.push_front(ListNode::new_head(value, limits));
+                    self.nodes.insert(0, ListNode::new_head(value, limits));
                     self.origin -= 1;
                 }
                 ListEnd::Back => self.nodes.push_back(ListNode::of_value(value, limits)),
@@ -226,31 +204,27 @@ impl Quicklist {
     /// Compacts node `n`, unless it is near an end of the list.
     fn compact_inner_node(&mut self, n: usize) {
         if n >= UNCOMPACTED_END_NODES && n + UNCOMPACTED_END_NODES < self.nodes.len() {
-            self.nodes[n].compact();
+            self.nodes.edit(n).compact();
         }
     }
 
     /// Removes the element at one end, if there is one.
     pub fn pop(&mut self, end: ListEnd) {
-        let node = match end {
-            ListEnd::Front => self.nodes.front_mut(),
-            ListEnd::Back => self.nodes.back_mut(),
-        };
-        let Some(node) = node else {
+        let Some(mut node) = self.nodes.end_mut(end) else {
             return;
         };
-        if node.count() > 1 {
-            node.pop(end);
-            self.len -= 1;
-            return;
-        }
-        match end {
-            ListEnd::Front => self.nodes.pop_front(),
-            ListEnd::Back => self.nodes.pop_back(),
-        };
-        self.origin += i64::from(end == ListEnd::Front);
         self.len -= 1;
-        self.release_slack();
+        if node.count() > 1 {
+            return node.pop(end);
+        }
+        drop(node);
+        let n = if end == ListEnd::Front {
+            0
+        } else {
+            self.nodes.len() - 1
+        };
+        self.nodes.remove_range(n..n + 1);
+        self.origin += i64::from(end == ListEnd::Front);
     }
 
     /// Removes up to `count` elements starting at index `start`.
@@ -265,7 +239,7 @@ impl Quicklist {
         let mut whole = first..first;
         let mut n = first;
         while left > 0 {
-            let node = &mut self.nodes[n];
+            let mut node = self.nodes.edit(n);
             let part = left.min(node.count() - entry);
             if part == node.count() {
                 whole = if whole.is_empty() {
@@ -283,9 +257,8 @@ impl Quicklist {
         if whole.start == 0 {
             self.origin += whole.end as i64;
         }
-        self.nodes.drain(whole);
+        self.nodes.remove_range(whole);
         self.len -= count;
-        self.release_slack();
     }
 
     /// Replaces element `index`. Returns `false` if it does not exist.
@@ -294,7 +267,7 @@ impl Quicklist {
             return false;
         };
         let count = self.nodes[n].count();
-        if let ListNodeStorage::Packed(pack) = self.nodes[n].inner.own()
+        if let ListNodeStorage::Packed(pack) = self.nodes.edit(n).inner.own()
             && let Some(pos) = pack.seek(entry as i64)
         {
             let bytes = pack.total_bytes() - pack.span(pos) + Listpack::entry_bound(value.len());
@@ -304,10 +277,10 @@ impl Quicklist {
             }
         }
         if self.nodes[n].count() == 1 {
-            self.nodes[n] = ListNode::of_value(value, limits);
+            *self.nodes.edit(n) = ListNode::of_value(value, limits);
             return true;
         }
-        self.nodes[n].remove(entry..entry + 1);
+        self.nodes.edit(n).remove(entry..entry + 1);
         self.len -= 1;
         self.insert_at((n, entry), value, limits);
         true
@@ -325,13 +298,16 @@ impl Quicklist {
     /// last element.
     fn insert_at(&mut self, (n, entry): ElementPosition, value: &[u8], limits: ListLimits) {
         self.len += 1;
-        if self.nodes[n].try_insert(entry, value, limits) {
+        if self.nodes.edit(n).try_insert(entry, value, limits) {
             return;
         }
         let count = self.nodes[n].count();
         if entry == 0 {
             let before = n.checked_sub(1).and_then(|before| self.nodes.get_mut(before));
-            if !before.is_some_and(|node| node.try_insert(node.count(), value, limits)) {
+            if !before.is_some_and(|mut node| {
+                let end = node.count();
+                node.try_insert(end, value, limits)
+            }) {
                 self.nodes.insert(n, ListNode::of_value(value, limits));
             }
             return;
@@ -340,14 +316,14 @@ impl Quicklist {
             if !self
                 .nodes
                 .get_mut(n + 1)
-                .is_some_and(|node| node.try_insert(0, value, limits))
+                .is_some_and(|mut node| node.try_insert(0, value, limits))
             {
                 self.nodes.insert(n + 1, ListNode::of_value(value, limits));
             }
             return;
         }
-        let mut tail = self.nodes[n].split_off(entry);
-        let added = self.nodes[n].try_insert(entry, value, limits) || tail.try_insert(0, value, limits);
+        let mut tail = self.nodes.edit(n).split_off(entry);
+        let added = self.nodes.edit(n).try_insert(entry, value, limits) || tail.try_insert(0, value, limits);
         self.nodes.insert(n + 1, tail);
         if !added {
             self.nodes.insert(n + 1, ListNode::of_value(value, limits));
@@ -366,7 +342,8 @@ impl Quicklist {
             let Some(right) = self.nodes.remove(left + 1) else {
                 return;
             };
-            match self.nodes[left].try_join(right, limits) {
+            let left_over = self.nodes.edit(left).try_join(right, limits);
+            match left_over {
                 None => return,
                 Some(right) => self.nodes.insert(left + 1, right),
             }
@@ -387,7 +364,7 @@ impl Quicklist {
                 ListEnd::Front => k,
                 ListEnd::Back => count - 1 - k,
             };
-            let hits = self.nodes[n].remove_equal(end, value, most - removed);
+            let hits = self.nodes.edit(n).remove_equal(end, value, most - removed);
             removed += hits;
             touched |= hits > 0;
         }
@@ -400,22 +377,17 @@ impl Quicklist {
 
     /// Drops empty nodes and joins small neighbours, in one pass.
     fn join_all(&mut self, limits: ListLimits) {
-        let mut joined: VecDeque<ListNode> = VecDeque::with_capacity(self.nodes.len());
-        for node in self.nodes.drain(..).filter(|node| node.count() > 0) {
-            let left_over = match joined.back_mut() {
-                Some(last) => last.try_join(node, limits),
+        for node in std::mem::take(&mut self.nodes)
+            .into_iter()
+            .filter(|node| node.count() > 0)
+        {
+            let left_over = match self.nodes.end_mut(ListEnd::Back) {
+                Some(mut last) => last.try_join(node, limits),
                 None => Some(node),
             };
-            joined.extend(left_over);
-        }
-        self.nodes = joined;
-        self.release_slack();
-    }
-
-    /// Shrinks the node array if most of its capacity is unused.
-    fn release_slack(&mut self) {
-        if self.nodes.capacity() > 64 && self.nodes.len() < self.nodes.capacity() / 4 {
-            self.nodes.shrink_to(self.nodes.len() * 2);
+            if let Some(node) = left_over {
+                self.nodes.push_back(node);
+            }
         }
     }
 
@@ -453,7 +425,7 @@ impl Quicklist {
 
 impl Defragment for Quicklist {
     fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
-        if let Some(node) = self.nodes.get_mut(step) {
+        if let Some(mut node) = self.nodes.get_mut(step) {
             node.relocate(relocator);
         }
         step + 1 < self.nodes.len()

@@ -12,6 +12,7 @@ mod tests;
 
 use super::member_slab::MemberId;
 use super::relocate::{Defragment, Relocator};
+use holdfast_base_memory::request::checkpoint;
 use node::{Edge, Leaf, NodeCounts, TreeNode};
 pub(crate) use search::{ById, ByScore, TreeSearch};
 use std::ops::Range;
@@ -185,7 +186,10 @@ impl Iterator for TreeIter<'_> {
         let rank = self.ranks.next()?;
         let (leaf, at) = match self.front {
             Some((leaf, at)) if at < leaf.len() => (leaf, at),
-            Some(_) | None => self.tree.leaf(rank)?,
+            Some(_) | None => {
+                checkpoint();
+                self.tree.leaf(rank)?
+            }
         };
         self.front = Some((leaf, at + 1));
         Some(leaf.get(at))
@@ -201,7 +205,10 @@ impl DoubleEndedIterator for TreeIter<'_> {
         let rank = self.ranks.next_back()?;
         let (leaf, at) = match self.back {
             Some((leaf, end)) if end > 0 => (leaf, end - 1),
-            Some(_) | None => self.tree.leaf(rank)?,
+            Some(_) | None => {
+                checkpoint();
+                self.tree.leaf(rank)?
+            }
         };
         self.back = Some((leaf, at));
         Some(leaf.get(at))

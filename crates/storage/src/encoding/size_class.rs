@@ -7,7 +7,7 @@ pub(crate) const MAX_SLAB_CLASS_BYTES: usize = 14 << 10;
 
 /// Returns the smallest class that holds `size` bytes.
 #[inline]
-pub(super) fn round_up(size: usize) -> usize {
+pub fn round_up(size: usize) -> usize {
     round_down(size + spacing(size) - 1)
 }
 

@@ -14,7 +14,9 @@
 //! Must not know: time (the caller passes it), databases, effects.
 
 use std::num::NonZeroU64;
+use std::ops::{Deref, DerefMut};
 
+use holdfast_base_memory::data::DataBytes;
 use rand::{Rng, RngExt};
 
 use super::entry::Entry;
@@ -97,7 +99,50 @@ impl Pos {
     }
 }
 
-/// The hash table of keys for one database in one shard.
+/// The memory of a bucket in bytes, with its average part of the stash and of the spare capacity.
+const BUCKET_BYTES: usize = 76;
+
+/// Mutable access to an entry. When this guard is dropped, the count of data has changed by as much as the entry.
+#[derive(Debug)]
+pub struct EntryMut<'a> {
+    entry: &'a mut Entry,
+    counted: &'a mut DataBytes,
+    bytes_before: usize,
+}
+
+impl<'a> EntryMut<'a> {
+    #[inline]
+    fn new(entry: &'a mut Entry, counted: &'a mut DataBytes) -> Self {
+        Self {
+            bytes_before: entry.memory_usage(),
+            entry,
+            counted,
+        }
+    }
+}
+
+impl Deref for EntryMut<'_> {
+    type Target = Entry;
+
+    fn deref(&self) -> &Entry {
+        self.entry
+    }
+}
+
+impl DerefMut for EntryMut<'_> {
+    fn deref_mut(&mut self) -> &mut Entry {
+        self.entry
+    }
+}
+
+impl Drop for EntryMut<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.counted.change(self.bytes_before, self.entry.memory_usage());
+    }
+}
+
+/// The hash table of keys for one database in one shard. Its entries count as data (ADR 0085).
 #[derive(Default)]
 pub struct KeyTable {
     chunks: Vec<BucketChunk>,
@@ -106,6 +151,8 @@ pub struct KeyTable {
     mask: usize,
     len: usize,
     volatile: usize,
+    /// [`BUCKET_BYTES`] for each bucket, and [`Entry::memory_usage`] for each entry.
+    counted: DataBytes,
 }
 
 #[inline(always)]
@@ -291,18 +338,44 @@ impl KeyTable {
         }
     }
 
-    /// Returns a mutable reference to the entry at `pos`. The key must not change. Call [`KeyTable::note_expiry`] after
-    /// changing the expiry.
+    /// Returns the entry at `pos` for a change. The key must not change. Call [`KeyTable::note_expiry`] after changing the
+    /// expiry.
+    #[inline]
+    pub fn get_mut(&mut self, pos: Pos) -> EntryMut<'_> {
+        EntryMut::new(entry_mut(&mut self.chunks, pos), &mut self.counted)
+    }
+
+    /// Like [`KeyTable::get_mut`], but faster. The caller must keep the entry's size, or call [`KeyTable::note_resized`].
+    /// Debug builds check that when the table is emptied.
     #[inline(always)]
-    pub fn get_mut(&mut self, pos: Pos) -> &mut Entry {
-        let (chunk, b, slot) = pos.parts();
-        let chunk = &mut self.chunks[chunk];
-        match slot.checked_sub(SLOTS) {
-            None => chunk.buckets[b].slots[slot]
-                .as_mut()
-                .expect("a position names an occupied slot"),
-            Some(i) => &mut chunk.stash[i].entry,
-        }
+    pub(crate) fn get_mut_unmeasured(&mut self, pos: Pos) -> &mut Entry {
+        entry_mut(&mut self.chunks, pos)
+    }
+
+    /// Records that the size of an entry has changed from `before` to `after` bytes.
+    #[inline]
+    pub(crate) fn note_resized(&mut self, before: usize, after: usize) {
+        self.counted.change(before, after);
+    }
+
+    /// Returns the bytes that the table counts as data. No value in it is larger.
+    pub fn counted_bytes(&self) -> usize {
+        self.counted.get()
+    }
+
+    /// Returns what the table should count, by visiting all entries.
+    fn recount(&self) -> usize {
+        self.buckets * BUCKET_BYTES + self.iter().map(Entry::memory_usage).sum::<usize>()
+    }
+
+    /// Takes the entries out of the count of data, because the table has left the keyspace. Returns their bytes.
+    pub(crate) fn uncount(&mut self) -> usize {
+        debug_assert_eq!(
+            self.counted.get(),
+            self.recount(),
+            "an entry changed its size unnoticed"
+        );
+        std::mem::take(&mut self.counted).get()
     }
 
     /// Updates the table's record of which entries can expire. Call this after changing the expiry time of the entry at
@@ -325,6 +398,7 @@ impl KeyTable {
             self.split(&rehash);
         }
         self.len += 1;
+        self.counted.change(0, entry.memory_usage());
         self.volatile += usize::from(entry.has_expiry());
         self.place(self.bucket_of(hash), tag_of(hash), entry)
     }
@@ -333,11 +407,13 @@ impl KeyTable {
     pub fn remove(&mut self, pos: Pos, rehash: impl Fn(&[u8]) -> u64) -> Entry {
         let entry = self.take(pos);
         self.len -= 1;
+        self.counted.change(entry.memory_usage(), 0);
         self.volatile -= usize::from(entry.has_expiry());
         if self.buckets > 1 && self.len < self.buckets * MIN_LOAD_FACTOR {
             self.merge(&rehash);
         }
         if self.len == 0 {
+            self.uncount();
             *self = Self::default();
         }
         entry
@@ -388,13 +464,14 @@ impl KeyTable {
     }
 
     fn walk_bucket(&mut self, index: usize, visit: &mut impl FnMut(&mut Entry)) {
+        let mut visit = |entry: &mut Entry| visit(&mut EntryMut::new(entry, &mut self.counted));
         let chunk = &mut self.chunks[index >> CHUNK_BITS];
         let b = index & (CHUNK - 1);
         let bucket = &mut chunk.buckets[b];
         // Prefetch all entries of the bucket first. Waiting for one cache miss after another takes several times as
         // long.
         bucket.slots.iter().flatten().for_each(Entry::prefetch);
-        bucket.slots.iter_mut().flatten().for_each(&mut *visit);
+        bucket.slots.iter_mut().flatten().for_each(&mut visit);
         if bucket.stash_filter != 0 {
             let stashed = chunk.stash.iter_mut().filter(|s| s.bucket == b as u8);
             stashed.for_each(|s| visit(&mut s.entry));
@@ -569,6 +646,8 @@ impl KeyTable {
     }
 
     fn set_bucket_count(&mut self, buckets: usize) {
+        self.counted
+            .change(self.buckets * BUCKET_BYTES, buckets * BUCKET_BYTES);
         (self.buckets, self.mask) = (buckets, buckets.next_power_of_two() - 1);
     }
 
@@ -682,6 +761,18 @@ impl KeyTable {
         bucket.tags[slot] = refill.as_ref().map_or(0, |s| s.tag);
         std::mem::replace(&mut bucket.slots[slot], refill.map(|s| s.entry))
             .expect("a position names an occupied slot")
+    }
+}
+
+#[inline(always)]
+fn entry_mut(chunks: &mut [BucketChunk], pos: Pos) -> &mut Entry {
+    let (chunk, b, slot) = pos.parts();
+    let chunk = &mut chunks[chunk];
+    match slot.checked_sub(SLOTS) {
+        None => chunk.buckets[b].slots[slot]
+            .as_mut()
+            .expect("a position names an occupied slot"),
+        Some(i) => &mut chunk.stash[i].entry,
     }
 }
 

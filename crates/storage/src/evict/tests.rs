@@ -26,6 +26,7 @@ impl Cache {
             keyspace: Keyspace::with_fixed_hashes(2, 64),
             evictor: Evictor::default(),
             rules: EvictionRules {
+                spares_disk: false,
                 policy,
                 samples: 5,
                 lfu_decay_minutes: 1,

@@ -105,11 +105,6 @@ pub fn skip_stepping_aside() {
     WAITS.set(None);
 }
 
-/// Keeps this thread from stepping aside for other locks while it holds `held`.
-pub(super) fn forget_other_locks<T>(held: &Mutex<T>) {
-    WAITS.set(WAITS.get().filter(|waits| waits.lock == address(held)));
-}
-
 fn address<T>(lock: &Mutex<T>) -> usize {
     std::ptr::from_ref(lock).addr()
 }

@@ -68,7 +68,7 @@ impl Locked<'_> {
                 .into_values()
                 .flat_map(|db| [db.table, db.copies.0.map(|table| *table).unwrap_or_default()])
                 .filter(|table| !table.is_empty());
-            effects.garbage.extend(tables.map(Garbage::Table));
+            effects.garbage.extend(tables.map(Garbage::table));
         }
         effects.database_changes.push(DatabaseChange::AllReplaced);
     }

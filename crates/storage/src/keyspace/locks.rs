@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::contention::{ParkedThreads, forget_other_locks, lock_for, step_aside_if_saturated};
+use super::contention::{lock_for, step_aside_if_saturated};
 use super::{Keyspace, Shard};
 
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
@@ -42,8 +42,6 @@ impl Drop for StallGuard<'_> {
 enum GaveUp {
     /// The caller set its `give_up` flag.
     Asked,
-    /// Another thread is locking additional shards, so this thread must temporarily release all its shard locks.
-    Extension,
     /// A slow command holds this shard. The waiting thread must release the shards that it has already locked, so that
     /// other clients can use them in the meantime.
     SlowHolder(usize),
@@ -85,13 +83,6 @@ impl ShardSet {
         }
     }
 }
-
-/// A permit that lets a thread lock more shards when it already holds some. Only one thread has the permit at a time.
-///
-/// A thread must acquire the permit before it locks any shard. A thread that waits for the permit therefore holds no
-/// shard that the permit's owner could need. This ensures that [`Locked::extend_to_all`] always succeeds.
-#[derive(Debug)]
-pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuard<'k, ()>);
 
 /// A set of locked shards. The accessors panic if the caller asks for a shard that is not in the set.
 #[derive(Debug)]
@@ -170,12 +161,7 @@ impl Keyspace {
         let guard = match self.shards[shard as usize].0.try_lock() {
             Some(guard) => guard,
             None => self
-                .wait(
-                    shard as usize,
-                    false,
-                    false,
-                    Some(&|| give_up.load(Ordering::Acquire)),
-                )
+                .wait(shard as usize, false, Some(&|| give_up.load(Ordering::Acquire)))
                 .ok()?,
         };
         Some(Locked {
@@ -183,25 +169,6 @@ impl Keyspace {
             is_narrowed: false,
             guards: Guards::One(shard, guard),
         })
-    }
-
-    /// Acquires the permit that allows locking additional shards later, waiting if necessary. The caller must not hold
-    /// any shard lock. Returns `None` if `give_up` is set while waiting.
-    pub fn extend_permit_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
-        step_aside_if_saturated([&self.extender.0].into_iter());
-        loop {
-            if let Some(right) = lock_for(
-                &self.extender.0,
-                &ParkedThreads::default(),
-                GIVE_UP_CHECK_INTERVAL,
-            ) {
-                forget_other_locks(&self.extender.0);
-                return Some(Extender(right));
-            }
-            if give_up.load(Ordering::Acquire) {
-                return None;
-            }
-        }
     }
 
     fn lock_while(&self, set: &ShardSet, give_up: Option<&dyn Fn() -> bool>) -> Option<Locked<'_>> {
@@ -214,19 +181,19 @@ impl Keyspace {
             let may_back_off = backoffs < MAX_BACKOFFS;
             let taken = match set {
                 ShardSet::All => (0..self.shards.len())
-                    .map(|i| self.guard_unless(i, i > 0, may_back_off, give_up))
+                    .map(|i| self.guard_unless(i, i > 0 && may_back_off, give_up))
                     .collect::<Result<Vec<_>, GaveUp>>()
                     .map(Guards::All),
                 ShardSet::Some(v) => match v.as_slice() {
                     [one] => self
-                        .guard_unless(*one as usize, false, false, give_up)
+                        .guard_unless(*one as usize, false, give_up)
                         .map(|g| Guards::One(*one, g)),
                     several => {
                         debug_assert!(several.is_sorted());
                         let guards = several.iter().enumerate();
                         guards
                             .map(|(i, &s)| {
-                                Ok((s, self.guard_unless(s as usize, i > 0, may_back_off, give_up)?))
+                                Ok((s, self.guard_unless(s as usize, i > 0 && may_back_off, give_up)?))
                             })
                             .collect::<Result<Vec<_>, GaveUp>>()
                             .map(Guards::Some)
@@ -242,12 +209,9 @@ impl Keyspace {
                     });
                 }
                 Err(GaveUp::Asked) => return None,
-                // This thread released its shards because another thread needs to lock all of them (`extend_to_all`).
-                // Wait for that thread, then retry.
-                Err(GaveUp::Extension) => drop(self.extension.lock()),
                 Err(GaveUp::SlowHolder(shard)) => {
                     backoffs += 1;
-                    drop(self.wait(shard, false, false, give_up).ok()?);
+                    drop(self.wait(shard, false, give_up).ok()?);
                 }
             }
         }
@@ -261,13 +225,12 @@ impl Keyspace {
     fn guard_unless(
         &self,
         shard: usize,
-        holding: bool,
         may_back_off: bool,
         give_up: Option<&dyn Fn() -> bool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         match self.shards[shard].0.try_lock() {
             Some(guard) => Ok(guard),
-            None => self.wait(shard, holding, may_back_off, give_up),
+            None => self.wait(shard, may_back_off, give_up),
         }
     }
 
@@ -275,7 +238,6 @@ impl Keyspace {
     fn wait(
         &self,
         shard: usize,
-        holding: bool,
         may_back_off: bool,
         give_up: Option<&dyn Fn() -> bool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
@@ -289,10 +251,7 @@ impl Keyspace {
             if give_up.is_some_and(|give_up| give_up()) {
                 return Err(GaveUp::Asked);
             }
-            if holding && self.extending.load(Ordering::Acquire) {
-                return Err(GaveUp::Extension);
-            }
-            if holding && may_back_off && self.narrowing(shard as u16).is_some() {
+            if may_back_off && self.narrowing(shard as u16).is_some() {
                 return Err(GaveUp::SlowHolder(shard));
             }
         }
@@ -418,33 +377,6 @@ impl<'k> Locked<'k> {
             Guards::One(_, guard) => MutexGuard::unlocked(guard, work),
             Guards::Some(_) | Guards::All(_) => work(),
         }
-    }
-
-    /// Locks all remaining shards without releasing the current locks. Used when a script accesses an undeclared key.
-    ///
-    /// This violates the lock order, but cannot deadlock. A thread that holds some shards and waits for more is made to
-    /// release its shards and retry later. Any other thread that holds shards needs no more, so it will finish and
-    /// unlock them.
-    pub fn extend_to_all(&mut self, _permit: &Extender<'_>) {
-        if self.holds_all() {
-            return;
-        }
-        let keyspace = self.keyspace;
-        keyspace.extending.store(true, Ordering::Release);
-        let gate = keyspace.extension.lock();
-        let held = match std::mem::replace(&mut self.guards, Guards::Some(Vec::new())) {
-            Guards::One(shard, guard) => vec![(shard, guard)],
-            Guards::Some(guards) => guards,
-            Guards::All(_) => unreachable!("all were not held"),
-        };
-        let mut held = held.into_iter().peekable();
-        let all = (0..keyspace.shards.len()).map(|i| match held.next_if(|(s, _)| usize::from(*s) == i) {
-            Some((_, guard)) => guard,
-            None => keyspace.guard(i),
-        });
-        self.guards = Guards::All(all.collect());
-        keyspace.extending.store(false, Ordering::Release);
-        drop(gate);
     }
 
     /// Records that a change to the locked shards has been logged and that the log now ends at `offset`.

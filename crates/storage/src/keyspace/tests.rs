@@ -24,7 +24,7 @@ fn count(locked: &mut Locked<'_>, shard: u16) {
 }
 
 #[test]
-fn concurrent_lock_extension_never_deadlocks_or_loses_updates() {
+fn concurrent_locking_never_deadlocks_or_loses_updates() {
     const SHARDS: u16 = 16;
     const ROUNDS: u16 = 400;
     const THREADS: u16 = 8;
@@ -37,22 +37,17 @@ fn concurrent_lock_extension_never_deadlocks_or_loses_updates() {
                 scope.spawn(move || {
                     begin.wait();
                     let mut done = [0, 0];
-                    let never = AtomicBool::new(false);
                     for i in 0..ROUNDS {
                         let (a, b) = ((t * 5 + i * 3) % SHARDS, (t * 11 + i * 7) % SHARDS);
-                        let right = (i % 4 > 1).then(|| keyspace.extend_permit_unless(&never).unwrap());
                         let mut locked = match i % 4 {
                             0 => keyspace.lock(&ShardSet::All),
                             1 => keyspace.lock(&set(&[a, b, (a + b) % SHARDS])),
                             _ => keyspace.lock(&set(&[a])),
                         };
-                        // Write to the declared shard first. This models a script that has already made changes and can
-                        // no longer be restarted.
                         count(&mut locked, a);
                         done[0] += 1;
                         if !locked.holds(b) {
-                            let Some(right) = &right else { continue };
-                            locked.extend_to_all(right);
+                            continue;
                         }
                         count(&mut locked, b);
                         done[1] += 1;
@@ -69,7 +64,7 @@ fn concurrent_lock_extension_never_deadlocks_or_loses_updates() {
         .map(|(_, shard)| shard.queue(0, b"k").map_or(0, |queue| queue.fronts().count()))
         .sum();
     assert_eq!(counted as u64, done.iter().flatten().sum::<u64>());
-    assert!(done.iter().any(|[_, extended]| *extended > 0));
+    assert!(done.iter().any(|[_, second]| *second > 0));
 }
 
 #[test]
@@ -102,17 +97,4 @@ fn a_step_of_background_work_lets_a_waiting_thread_go_first() {
             assert_eq!(keyspace.lock_for_step(2).logged_to(), round);
         });
     }
-}
-
-#[test]
-fn one_thread_at_a_time_may_extend() {
-    let keyspace = Keyspace::new(1, 4);
-    let give_up = AtomicBool::new(true);
-    let right = keyspace.extend_permit_unless(&give_up).unwrap();
-    let mut locked = keyspace.lock(&set(&[1, 2]));
-    assert!(keyspace.extend_permit_unless(&give_up).is_none());
-    locked.extend_to_all(&right);
-    assert!(locked.holds_all());
-    drop(right);
-    assert!(keyspace.extend_permit_unless(&give_up).is_some());
 }

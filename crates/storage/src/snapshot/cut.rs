@@ -65,16 +65,16 @@ impl Image {
         // The handles of a backlog on disk could exceed the whole budget, and making writers wait would not shrink them.
         let handles = || (self.value.free_effort() * size_of::<Value>()).min(MAX_SHARED_BYTES);
         let value = match &self.value {
-            Value::Heap(_) if is_changing => self.value.as_ref().memory_usage(1),
+            Value::Heap(_) if is_changing => self.value.as_ref().memory_usage(),
             Value::List(_) | Value::Stream(_) if is_changing => {
-                handles() + self.value.as_ref().memory_usage(1).min(MAX_SHARED_BYTES)
+                handles() + self.value.as_ref().memory_usage().min(MAX_SHARED_BYTES)
             }
             Value::Heap(_) | Value::List(_) | Value::Stream(_) => handles(),
             Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
             Value::Cold(cold) => cold.0.allocation_size(),
             Value::Extension(value) => value.duplicate_bytes(),
-            Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(1),
+            Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(),
         };
         size_of::<Self>() + self.key.len() + ALLOC_OVERHEAD_BYTES + value
     }
@@ -286,7 +286,8 @@ impl SnapshotCut {
 
     /// Takes ownership of a flushed database's key table. `db` is the number that the database had when the snapshot
     /// started.
-    pub(crate) fn emptied(&self, db: u32, table: KeyTable) {
+    pub(crate) fn emptied(&self, db: u32, mut table: KeyTable) {
+        table.uncount();
         self.tables.lock().push((db, table));
     }
 

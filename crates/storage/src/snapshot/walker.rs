@@ -225,7 +225,7 @@ impl<'k> Walker<'k> {
             let Some((db, pos)) = shard.find_record(hash.hash, record) else {
                 continue;
             };
-            let entry = db.table.get_mut(pos);
+            let entry = db.table.get_mut_unmeasured(pos);
             if let Some(form) = entry.cold().map(|cold| cold.form())
                 && is_running
                 && entry.epoch() != epoch

@@ -32,7 +32,7 @@ pub trait Elements: ThinOwner + Clone + Default {
     fn is_empty(&self) -> bool;
     /// Returns the name reported by OBJECT ENCODING.
     fn encoding(&self) -> &'static str;
-    /// Returns the heap usage in bytes, excluding allocator overhead.
+    /// Returns the heap usage in bytes.
     fn memory_usage(&self) -> usize;
     /// Returns the number of allocations.
     fn free_effort(&self) -> usize;
@@ -134,11 +134,13 @@ impl<E: Elements> Expiring<E> {
         }
     }
 
-    /// Returns the heap usage in bytes, excluding allocator overhead. The result is exact, so the `samples` argument of
-    /// MEMORY USAGE is ignored.
-    pub fn memory_usage(&self, _samples: usize) -> usize {
+    /// Returns the heap usage in bytes.
+    #[inline]
+    pub fn memory_usage(&self) -> usize {
+        /// The key's entry in the index of expiring elements.
+        const INDEX_BYTES: usize = 64;
         let times = self.times().map(ExpiryTimes::memory_usage);
-        times.map_or(0, |bytes| size_of::<Timed<E>>() + bytes) + self.stored().memory_usage()
+        times.map_or(0, |bytes| size_of::<Timed<E>>() + INDEX_BYTES + bytes) + self.stored().memory_usage()
     }
 
     /// Returns the number of allocations, which measures the cost of dropping the collection.
@@ -196,6 +198,12 @@ impl<E: Elements> Expiring<E> {
     pub fn all_due(&self, now_ms: i64) -> bool {
         self.times()
             .is_some_and(|times| times.due_len(now_ms) == self.stored().len())
+    }
+
+    /// Returns the names that [`Self::take_due`] would remove.
+    pub(crate) fn due(&self, now_ms: i64, most: usize) -> Vec<Box<[u8]>> {
+        self.times()
+            .map_or_else(Vec::new, |times| times.due(now_ms, most))
     }
 
     /// Removes up to `most` elements that are expired at `now_ms` and returns their names, earliest first.

@@ -16,18 +16,23 @@ pub trait ExtensionValue: Any + Debug + Send + Sync {
     fn encoding(&self) -> &'static str;
     /// Returns the number of elements.
     fn elements(&self) -> usize;
-    /// Returns a copy for COPY, which shares no memory with this value. Shared memory would count only once toward
-    /// `maxmemory`, although each key needs its own on a replica and after a restart.
+    /// Returns a copy for COPY, which shares no memory with this value.
     fn deep_copy(&self) -> Extension;
     /// Returns a copy for a snapshot. The shard is locked during this call, so a large value must share its
     /// memory with the copy (copy-on-write).
     fn duplicate(&self) -> Extension;
     /// Estimates how many bytes of new memory `duplicate` allocates. These bytes count toward `snapshot-buffer-limit`.
     fn duplicate_bytes(&self) -> usize {
-        self.memory_usage(1)
+        self.memory_usage()
     }
-    /// Estimates the memory usage in bytes from `samples` elements (0 means all).
-    fn memory_usage(&self, samples: usize) -> usize;
+    /// Like [`Self::duplicate`], for undoing the changes that follow. The value may prepare for them.
+    fn fork(&mut self) -> Extension {
+        self.duplicate()
+    }
+
+    /// Returns the heap usage in bytes, which counts toward `maxmemory` (ADR 0085). Every write calls this, so it must
+    /// take constant time. The result may change only when the value does.
+    fn memory_usage(&self) -> usize;
     /// Estimates the number of allocations in the value. Must run in constant time.
     fn free_effort(&self) -> usize;
     /// Adds the content to the digest that DEBUG DIGEST reports.
@@ -66,6 +71,11 @@ impl Extension {
     /// Mutably borrows the value, if it is a `T`.
     pub fn downcast_mut<T: ExtensionValue>(&mut self) -> Option<&mut T> {
         (&mut **self.0 as &mut dyn Any).downcast_mut()
+    }
+
+    /// See [`ExtensionValue::fork`].
+    pub(crate) fn fork(&mut self) -> Self {
+        self.0.fork()
     }
 
     /// Returns the value, if it is a `T`.

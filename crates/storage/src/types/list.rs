@@ -11,11 +11,14 @@ mod tests;
 use std::borrow::Cow;
 use std::ops::Range;
 
+use holdfast_base_memory::request::checkpoint;
+
 use crate::cold::NeededNodes;
 use crate::encoding::listpack::{Item, Listpack};
 pub use crate::encoding::quicklist::{ListEnd, ListLimits, ListNode, ListSearch, NodeRef, QuicklistIter};
 use crate::encoding::quicklist::{Quicklist, remove_equal};
 use crate::encoding::relocate::{Defragment, Relocator};
+use crate::encoding::size_class::round_up;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
 /// A list of byte strings. The handle is 8 bytes.
@@ -109,11 +112,11 @@ impl List {
         }
     }
 
-    /// Estimates the heap usage in bytes from `samples` nodes (0 means all).
-    pub fn memory_usage(&self, samples: usize) -> usize {
+    /// Returns the heap usage in bytes.
+    pub fn memory_usage(&self) -> usize {
         match self.0.as_ref() {
-            OneOf2::A(pack) => pack.total_bytes(),
-            OneOf2::B(list) => size_of::<Quicklist>() + list.memory_usage(samples),
+            OneOf2::A(pack) => round_up(pack.total_bytes()),
+            OneOf2::B(list) => size_of::<Quicklist>() + list.memory_usage(),
         }
     }
 
@@ -278,6 +281,7 @@ impl List {
 
     /// Adds an element at one end.
     pub fn push(&mut self, end: ListEnd, value: &[u8], limits: &ListLimits) {
+        checkpoint(); // for a list that is built before it is stored
         self.make_room(value, limits);
         match (self.0.as_mut(), end) {
             (OneOf2::A(pack), ListEnd::Front) => pack.push_front(value),

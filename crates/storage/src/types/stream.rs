@@ -14,10 +14,10 @@
 //! Must not know: keys, clients, clocks, replies.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::cold::RECORD_BYTES;
-use crate::encoding::block_map::BlockMap;
 use crate::encoding::listpack::{Item, Listpack, MAX_BYTES};
+use crate::encoding::measured::{Measured, Part};
 use crate::encoding::relocate::{Defragment, Relocator};
 
 mod cold;
@@ -27,6 +27,7 @@ mod group;
 mod id;
 mod lag;
 mod node;
+mod nodes;
 mod refs;
 mod restore;
 mod trim;
@@ -40,6 +41,8 @@ pub use group::{Consumer, ConsumerGroup, ConsumerId, IdSet, MAX_DELIVERIES, Pend
 pub use id::StreamId;
 use node::StreamNode;
 pub use node::{StreamEntry, StreamFields};
+use nodes::Nodes;
+pub(crate) use nodes::OldStream;
 pub use refs::{Deleted, References};
 pub use restore::{Damaged, Restore};
 pub use trim::{Bound, Trim};
@@ -81,10 +84,6 @@ pub enum AppendError {
 #[derive(Clone)]
 pub struct Stream(Box<StreamData>);
 
-/// A stream's nodes, indexed by the id of each node's first entry. The nodes are grouped into blocks of about 100 KiB.
-/// Cloning a stream does not copy the blocks. Each block is shared until one of the streams modifies it.
-type Nodes = BlockMap<StreamId, StreamNode, 32>;
-
 #[derive(Clone, Default)]
 struct StreamData {
     nodes: Nodes,
@@ -98,9 +97,11 @@ struct StreamData {
     max_deleted_id: StreamId,
     /// Number of entries ever added, at most [`MAX_ENTRIES_ADDED`].
     entries_added: u64,
-    groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
+    groups: BTreeMap<Box<[u8]>, Arc<ConsumerGroup>>,
+    /// The heap usage of `groups`.
+    group_bytes: usize,
     /// The message ids that producers have supplied, used to detect duplicate messages. `None` until it is needed.
-    dedup: Option<Box<Dedup>>,
+    dedup: Option<Arc<Dedup>>,
     /// True if a consumer group may contain entries that were released by XNACK. If false, there is no need to search
     /// the groups for such entries.
     may_have_released: bool,
@@ -220,8 +221,9 @@ impl Stream {
                 && bytes + bound + ENTRY_METADATA_BYTES <= MAX_BYTES
                 && (limits.node_max_entries == 0 || counts.live + counts.deleted < limits.node_max_entries)
         };
-        match inner.nodes.last_mut_if(fits) {
-            Some((first, node)) => node.push(first, id, fields),
+        let last = inner.nodes.last_mut_if(fits);
+        match last.map(|(first, mut node)| node.push(first, id, fields.clone())) {
+            Some(()) => {}
             None => {
                 let mut node = StreamNode::new(fields.clone().map(|(field, _)| Item::Bytes(field)));
                 node.push(id, id, fields);
@@ -287,7 +289,7 @@ impl Stream {
         let Some(position) = found else { return false };
         if node.counts().live <= 1 {
             inner.nodes.remove(&first);
-        } else if let Some(node) = inner.nodes.get_mut(&first) {
+        } else if let Some(mut node) = inner.nodes.get_mut(&first) {
             node.mark_deleted(position);
         }
         inner.len -= 1;
@@ -311,17 +313,20 @@ impl Stream {
 
     /// Iterates over the groups in name order.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &ConsumerGroup)> {
-        self.0.groups.iter().map(|(name, group)| (&**name, group))
+        self.0.groups.iter().map(|(name, group)| (&**name, &**group))
     }
 
     /// Returns the group with this name.
     pub fn group(&self, name: &[u8]) -> Option<&ConsumerGroup> {
-        self.0.groups.get(name)
+        self.0.groups.get(name).map(Arc::as_ref)
     }
 
     /// Returns a mutable reference to the group with this name.
-    pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut ConsumerGroup> {
-        self.0.groups.get_mut(name)
+    pub fn group_mut(&mut self, name: &[u8]) -> Option<Measured<'_, ConsumerGroup>> {
+        let StreamData {
+            groups, group_bytes, ..
+        } = &mut *self.0;
+        Some(Measured::new(Arc::make_mut(groups.get_mut(name)?), group_bytes))
     }
 
     /// Adds a group. Returns `false` if the name is taken.
@@ -329,13 +334,17 @@ impl Stream {
         if self.0.groups.contains_key(name) {
             return false;
         }
-        self.0.groups.insert(name.into(), group);
+        self.0.group_bytes += name.len() + group.memory_usage();
+        self.0.groups.insert(name.into(), Arc::new(group));
         true
     }
 
     /// Removes a group. Returns `false` if it does not exist.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
-        self.0.groups.remove(name).is_some()
+        let group = self.0.groups.remove(name);
+        group
+            .inspect(|group| self.0.group_bytes -= name.len() + group.memory_usage())
+            .is_some()
     }
 
     // ---- deduplication ----
@@ -352,13 +361,13 @@ impl Stream {
         if limits == old.limits() {
             return false;
         }
-        self.0.dedup = Some(Box::new(Dedup::new(limits, old.added(), old.duplicates())));
+        self.0.dedup = Some(Arc::new(Dedup::new(limits, old.added(), old.duplicates())));
         true
     }
 
     /// Returns a mutable reference to the deduplication state, creating it if necessary.
     pub fn dedup_mut(&mut self) -> &mut Dedup {
-        self.0.dedup.get_or_insert_default()
+        Arc::make_mut(self.0.dedup.get_or_insert_default())
     }
 
     // ---- encoding ----
@@ -382,29 +391,10 @@ impl Stream {
         "stream"
     }
 
-    /// Estimates the heap usage in bytes from `samples` nodes (0 means all).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        let nodes = self.0.nodes.len();
-        let looked = if samples == 0 { nodes } else { nodes.min(samples) };
-        let bytes: usize = self
-            .0
-            .nodes
-            .iter()
-            .take(looked)
-            .map(|(_, node)| node.buffer.as_bytes().len() + node.record.as_ref().map_or(0, |_| RECORD_BYTES))
-            .sum();
-        let packs = match looked {
-            0 => 0,
-            looked => (bytes as f64 / looked as f64 * nodes as f64) as usize,
-        };
-        let groups: usize = self
-            .groups()
-            .map(|(name, group)| {
-                size_of::<(Box<[u8]>, ConsumerGroup)>() * 3 / 2 + name.len() + group.memory_usage()
-            })
-            .sum();
+    /// Returns the heap usage in bytes.
+    pub fn memory_usage(&self) -> usize {
         let dedup = self.0.dedup.as_deref().map_or(0, Dedup::memory_usage);
-        size_of::<StreamData>() + packs + self.0.nodes.memory_usage() + groups + dedup
+        size_of::<StreamData>() + self.0.nodes.memory_usage() + self.0.group_bytes + dedup
     }
 
     /// Returns the approximate number of allocations to free.
@@ -429,9 +419,7 @@ impl Defragment for Stream {
         if step == 0 {
             relocator.boxed(&mut self.0);
         }
-        self.0
-            .nodes
-            .relocate_block(step, relocator, |node, relocator| node.buffer.relocate(relocator))
+        self.0.nodes.relocate_block(step, relocator)
     }
 }
 

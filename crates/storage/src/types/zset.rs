@@ -18,6 +18,7 @@ use crate::encoding::big_zset::{BigIter, BigZset};
 use crate::encoding::listpack::{Item, Listpack};
 use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::relocate::{Defragment, Relocator};
+use crate::encoding::size_class::round_up;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 use packed::PackedIter;
 pub use range::{LexBound, ScoreRange};
@@ -396,10 +397,10 @@ impl Zset {
         }
     }
 
-    /// Returns the heap usage in bytes. The result is exact, so `samples` is ignored.
-    pub fn memory_usage(&self, _samples: usize) -> usize {
+    /// Returns the heap usage in bytes.
+    pub fn memory_usage(&self) -> usize {
         match self.0.as_ref() {
-            OneOf2::A(pack) => pack.total_bytes(),
+            OneOf2::A(pack) => round_up(pack.total_bytes()),
             OneOf2::B(big) => size_of::<BigZset>() + big.heap_bytes(),
         }
     }

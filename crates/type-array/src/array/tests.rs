@@ -78,7 +78,7 @@ fn filled(indexes: impl Iterator<Item = u64>) -> SparseArray {
 
 #[test]
 fn overhead_is_small_for_any_insertion_order() {
-    let overhead = |array: SparseArray| array.memory_usage(0) / array.count() - 8;
+    let overhead = |array: SparseArray| array.memory_usage() / array.count() - 8;
     assert!(overhead(filled(0..5000)) <= 3);
     assert!(overhead(filled((0..5000).rev())) <= 3);
     assert!(

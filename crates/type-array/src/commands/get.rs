@@ -92,7 +92,7 @@ fn armget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let max_end = ctx.reply.len().saturating_add(ctx.memory_limit());
     let array = ctx.data.read::<SparseArray>(args.get(1))?;
     // The reply may exceed the limit by the size of the array, so only repeated indexes can make the command fail.
-    let array_bytes = LazyCell::new(|| array.map_or(0, |array| array.memory_usage(0)));
+    let array_bytes = LazyCell::new(|| array.map_or(0, |array| array.memory_usage()));
     ctx.reply.array(args.len() - 2);
     for index in args.from(2) {
         let index = parse_index(index)?;

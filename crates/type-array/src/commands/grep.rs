@@ -116,8 +116,7 @@ fn argrep(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         .take(options.limit.unwrap_or(usize::MAX));
     write_elements(ctx.reply, found, options.with_values);
     if budget.0.get().is_none() {
-        return Err(CmdError::msg(
-            "ERR the patterns exceed the fixed work limit for these values; use shorter patterns or a smaller range",
+        return Err(CmdError::WorkLimit("ERR the patterns exceed the fixed work limit for these values; use shorter patterns or a smaller range".into(),
         ));
     }
     Ok(Outcome::Done)

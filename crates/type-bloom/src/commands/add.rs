@@ -11,7 +11,8 @@ use rand::RngExt;
 
 use super::{ITEM, KEY, NOT_FOUND, WRITE, max_bytes, write_flag};
 use crate::codec;
-use crate::filter::{BloomFilter, BloomGrowth, BloomSeed, GrowthError, is_ratio};
+use crate::filter::{BloomFilter, BloomGrowth, GrowthError, is_ratio};
+use crate::layer::BloomSeed;
 
 const ADDED: Event = Event(Class::Generic, "bloom.add");
 const RESERVED: Event = Event(Class::Generic, "bloom.reserve");

@@ -11,7 +11,8 @@ use holdfast_storage::effects::{Class, Event};
 
 use super::{NOT_FOUND, READ, WRITE};
 use crate::codec;
-use crate::filter::{BloomFilter, BloomLayer};
+use crate::filter::BloomFilter;
+use crate::layer::{BloomLayer, LAYER_HEADER_BYTES};
 
 const LOADED: Event = Event(Class::Generic, "bloom.loadchunk");
 
@@ -26,7 +27,10 @@ pub(super) const SCANDUMP: Command = Command {
     cost: Cost::Constant,
     run: |ctx, args| {
         let filter: &BloomFilter = ctx.data.read(args.get(1))?.ok_or(CmdError::msg(NOT_FOUND))?;
-        let bitmaps = filter.layers.iter().map(|layer| layer.parts().1);
+        let bitmaps = filter
+            .layers
+            .iter()
+            .map(|layer| (&layer.table, LAYER_HEADER_BYTES));
         chunks::dump(ctx.reply, args, || codec::header_chunk(filter), bitmaps)?;
         Ok(Outcome::Done)
     },

@@ -40,7 +40,7 @@ pub(super) const DEBUG: Command = Command {
         ctx.reply.array(1 + filter.layers.len());
         ctx.reply.bulk(format!("size:{}", filter.items()).as_bytes());
         for layer in &filter.layers {
-            let (bytes, hashes) = (layer.bit_bytes(), layer.hash_functions());
+            let (bytes, hashes) = (layer.bit_bytes(), layer.hash_functions);
             let (bits, capacity, items) = (8 * bytes, layer.capacity, layer.items);
             let line = format!("bytes:{bytes} bits:{bits} hashes:{hashes} capacity:{capacity} size:{items}");
             ctx.reply.bulk(line.as_bytes());
@@ -126,7 +126,7 @@ fn info(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let is_scaling = growth.expansion > 0;
     let properties = [
         ("CAPACITY", "Capacity", Some(filter.capacity())),
-        ("SIZE", "Size", Some(filter.memory_usage(0) as u64)),
+        ("SIZE", "Size", Some(filter.memory_usage() as u64)),
         ("FILTERS", "Number of filters", Some(filter.layers.len() as u64)),
         ("ITEMS", "Number of items inserted", Some(filter.items())),
         (

@@ -189,7 +189,7 @@ pub(super) fn change_document(
         .and_then(|plan| reply.limits.check(&plan, &document).map(|()| plan));
     match checked {
         Ok(plan) if !plan.is_empty() => {
-            plan.apply(&mut document);
+            plan.apply_to_key(&mut document);
             document.finish(Event(Class::Module, event), 1);
             Ok(Outcome::Done)
         }

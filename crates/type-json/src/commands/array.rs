@@ -1,7 +1,7 @@
 //! JSON.ARRAPPEND, JSON.ARRINSERT, JSON.ARRPOP, JSON.ARRTRIM and JSON.ARRINDEX.
 
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use holdfast_commands::args::{self, Args};
 use holdfast_commands::cost::Cost;
@@ -104,7 +104,7 @@ fn insert(ctx: &mut Ctx<'_, '_>, args: Args<'_>, name: &'static str, index: Opti
     let values = args
         .from(if index.is_some() { 4 } else { 3 })
         .map(|text| budget.value(text));
-    let values: Rc<[JsonValue]> = values.collect::<Result<_, _>>()?;
+    let values: Arc<[JsonValue]> = values.collect::<Result<_, _>>()?;
     update_arrays(ctx, &target, name, |len| {
         let index = index.unwrap_or(len as i64);
         if index.unsigned_abs() > len as u64 {

@@ -113,7 +113,7 @@ fn memory(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let target = JsonTarget::new(args.get(2), args.opt(3))?;
     let write = |reply: &mut JsonReply<'_>, node: &JsonNode<'_>| {
-        let bytes = size_of::<JsonValue>() + node.heap_bytes(None);
+        let bytes = size_of::<JsonValue>() + node.heap_bytes();
         reply.limits.work.spend_on_bytes(bytes)?;
         reply.length(bytes)
     };

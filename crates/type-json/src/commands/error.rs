@@ -49,6 +49,6 @@ impl From<PathSyntaxError> for CmdError {
 
 impl From<PathTooComplex> for CmdError {
     fn from(error: PathTooComplex) -> Self {
-        Self::msg(format!("ERR {error}"))
+        Self::WorkLimit(format!("ERR {error}").into())
     }
 }

@@ -43,7 +43,7 @@ impl FloatPrecision {
             return Ok(());
         }
         (0..value.node().child_count() as u32)
-            .try_for_each(|position| value.update(&[position], |child| self.round_arrays(child)))
+            .try_for_each(|position| value.update_child(position, |child| self.round_arrays(child)))
     }
 
     fn round(self, number: JsonNumber) -> Result<JsonValue, CmdError> {

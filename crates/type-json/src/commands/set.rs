@@ -148,7 +148,7 @@ fn mset(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     for (key, plan) in plan_mset(ctx, args)? {
         let mut document = ctx.data.edit_or_create::<JsonDocument>(key)?;
-        plan.apply(&mut document);
+        plan.apply_to_key(&mut document);
         document.finish(Event(Class::Module, "json.mset"), 1);
     }
     ctx.done_ok()
@@ -182,7 +182,7 @@ fn plan_mset<'a>(ctx: &mut Ctx<'_, '_>, args: Args<'a>) -> Result<Vec<(&'a [u8],
         let mut draft = draft.unwrap_or_default();
         limits.check(&plan, &draft)?;
         if last_start[target.key] != start {
-            plan.clone().apply(&mut draft);
+            plan.clone().apply(&mut draft, None);
             drafts.insert(target.key, draft);
         }
         plans.push((target.key, plan));

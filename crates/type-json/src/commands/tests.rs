@@ -7,7 +7,6 @@ use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
-use holdfast_storage::types::extension::ExtensionValue;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -15,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::COMMANDS;
 use crate::document::JsonDocument;
+use crate::value::JsonNode;
 
 struct JsonFixture(Keyspace);
 
@@ -25,19 +25,23 @@ impl JsonFixture {
         fixture
     }
 
-    fn with_data<R>(&self, use_data: impl FnOnce(Data<'_, '_>) -> R) -> R {
-        let (mut effects, mut rng) = (Effects::default(), SmallRng::seed_from_u64(1));
+    fn with_data<R>(&self, effects: &mut Effects, use_data: impl FnOnce(Data<'_, '_>) -> R) -> R {
+        let mut rng = SmallRng::seed_from_u64(1);
         use_data(Data::new(
             &mut self.0.lock(&ShardSet::All),
             0,
             0,
-            &mut effects,
+            effects,
             &mut rng,
         ))
     }
 
     /// Runs a command whose arguments are separated by spaces. Returns the error message if it fails.
     fn run(&self, line: &str) -> Result<(), String> {
+        self.run_with(line, &mut Effects::default())
+    }
+
+    fn run_with(&self, line: &str, effects: &mut Effects) -> Result<(), String> {
         let frame = OwnedFrame::from_args(line.split(' ').map(str::as_bytes));
         let frame = frame.frame().unwrap();
         let args = Args::new(&frame);
@@ -45,8 +49,9 @@ impl JsonFixture {
             .iter()
             .find(|command| args.is(0, command.spec.name))
             .unwrap();
-        self.with_data(|data| {
+        self.with_data(effects, |data| {
             let mut ctx = Ctx {
+                port: Default::default(),
                 data,
                 reply: &mut Reply::new(Vec::new(), Proto::Resp2),
                 log: &mut Propagation::default(),
@@ -64,7 +69,9 @@ impl JsonFixture {
 
     /// Returns a copy of the document, after checking that its cached weight is correct.
     fn document(&self) -> JsonDocument {
-        let document = self.with_data(|mut data| data.read::<JsonDocument>(b"k").unwrap().unwrap().clone());
+        let document = self.with_data(&mut Effects::default(), |mut data| {
+            data.read::<JsonDocument>(b"k").unwrap().unwrap().clone()
+        });
         assert_eq!(document.weight(), document.root().weight());
         document
     }
@@ -198,6 +205,38 @@ fn changes_match_a_model_and_leave_copies_alone() {
 }
 
 #[test]
+fn series_of_changes_are_undone() {
+    let rng = &mut SmallRng::seed_from_u64(2);
+    for _ in 0..300 {
+        let mut model = random_value(rng, 3);
+        let fixture = JsonFixture::with_document(&model.to_string());
+        let (before, effects) = (fixture.document().root().to_string(), &mut Effects::default());
+        effects.journal.begin();
+        let lines = Vec::from_iter((0..8).map(|_| random_change(rng, &mut model)));
+        lines
+            .iter()
+            .for_each(|line| fixture.run_with(line, effects).unwrap());
+        fixture.with_data(effects, |mut data| data.undo());
+        assert_eq!(fixture.document().root().to_string(), before, "{lines:#?}");
+    }
+}
+
+#[test]
+fn a_change_that_can_be_undone_does_not_copy_its_array() {
+    let (fixture, effects) = (JsonFixture::with_document("[1,2,3]"), &mut Effects::default());
+    let address = || match fixture.document().root() {
+        JsonNode::Array(array) => std::ptr::from_ref(array).addr(),
+        other => panic!("{other:?}"),
+    };
+    let before = address();
+    effects.journal.begin();
+    for line in ["json.arrappend k $ 4", "json.set k $[0] 5", "json.arrpop k $"] {
+        fixture.run_with(line, effects).unwrap();
+        assert_eq!(address(), before, "{line}");
+    }
+}
+
+#[test]
 fn nested_and_repeated_matches_are_changed_once() {
     for (line, expected) in [
         ("json.arrinsert k $..[0,0] 0 9", "[[9,[9,1,2],[3]],4]"),
@@ -271,25 +310,6 @@ fn a_merge_that_creates_a_node_omits_the_null_members_of_the_patch() {
         fixture.document().root().to_string(),
         r#"{"b":{"d":[null]},"new":{"b":{"d":[null]}}}"#
     );
-}
-
-#[test]
-fn the_memory_of_a_large_document_is_estimated_from_samples() {
-    let usage = |elements: &[&str], samples| {
-        let text = format!(r#"{{"id":1,"list":[{}]}}"#, elements.join(","));
-        JsonDocument::parse(text.as_bytes())
-            .unwrap()
-            .memory_usage(samples)
-    };
-    let mut elements = vec![r#"{"name":"a string on the heap"}"#; 20_000];
-    let uniform = usage(&elements, 0);
-    assert_eq!(usage(&elements, 5), uniform);
-
-    // Sampling skips the second element, so changing it does not affect the estimate.
-    elements[1] = "0";
-    assert_eq!(usage(&elements, 5), uniform);
-    assert!(usage(&elements, 0) < uniform);
-    assert_eq!(usage(&elements[..100], 5), usage(&elements[..100], 0));
 }
 
 #[test]

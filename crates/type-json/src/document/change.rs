@@ -2,8 +2,11 @@
 //! plan cannot fail, so a failed command changes nothing.
 
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
+use holdfast_storage::data::Edit;
+
+use super::undo::Undo;
 use super::{JsonDocument, NodeAddress};
 use crate::value::{JsonNode, JsonObject, JsonString, JsonValue};
 
@@ -19,7 +22,7 @@ pub(crate) enum NodeChange {
     AddMember(JsonString, JsonValue),
     AppendText(JsonString),
     /// Inserts elements before an index.
-    Insert(usize, Rc<[JsonValue]>),
+    Insert(usize, Arc<[JsonValue]>),
     /// Removes all elements outside the range.
     Trim(Range<usize>),
     /// Removes the elements or members at the positions, which are sorted and unique.
@@ -53,7 +56,7 @@ impl NodeChange {
     }
 
     /// Returns the change with deep copies of its values, for a command that stores one value in several nodes. If the
-    /// nodes shared the value, a document could grow to gigabytes of text without counting toward `maxmemory`.
+    /// nodes shared the value, the document would take far more memory after a restart.
     fn unshared(self) -> Self {
         let copy = |value: &JsonValue| JsonValue::copy_of(value.node());
         match self {
@@ -65,19 +68,32 @@ impl NodeChange {
     }
 
     /// Applies the change to `target`. Returns the amount to subtract from [`NodeChange::added_weight`] to get the net
-    /// change in weight.
-    fn apply(self, target: &mut JsonValue) -> usize {
+    /// change in weight. Updates `bytes`, the size of the document.
+    pub(super) fn apply(self, target: &mut JsonValue, bytes: &mut usize) -> usize {
         match self {
-            Self::Replace(value) => return std::mem::replace(target, value).node().weight(),
-            Self::Merge(patch) => return merge(target, &patch),
-            Self::Trim(kept) => return trim(target, kept),
-            Self::RemoveChildren(positions) => return remove_children(target, &positions),
-            Self::AddMember(name, value) => target.object_mut().expect(OTHER_TYPE).insert(name, value),
-            Self::AppendText(suffix) => target.string_mut().expect(OTHER_TYPE).append(suffix.as_str()),
-            Self::Insert(index, values) => target
-                .array_mut()
-                .expect(OTHER_TYPE)
-                .splice(index..index, &values),
+            Self::Replace(value) => return replace(target, value, bytes),
+            Self::Merge(patch) => return merge(target, &patch, bytes),
+            Self::Trim(kept) => return target.measured(bytes, |target, bytes| trim(target, kept, bytes)),
+            Self::RemoveChildren(positions) => {
+                return target.measured(bytes, |target, bytes| remove_children(target, &positions, bytes));
+            }
+            Self::AddMember(name, value) => target.measured(bytes, |target, bytes| {
+                *bytes += name.heap_bytes() + value.node().heap_bytes();
+                target.object_mut().expect(OTHER_TYPE).insert(name, value);
+            }),
+            Self::AppendText(suffix) => target.measured(bytes, |target, _| {
+                target.string_mut().expect(OTHER_TYPE).append(suffix.as_str())
+            }),
+            Self::Insert(index, values) => target.measured(bytes, |target, bytes| {
+                *bytes += values
+                    .iter()
+                    .map(|value| value.node().heap_bytes())
+                    .sum::<usize>();
+                target
+                    .array_mut()
+                    .expect(OTHER_TYPE)
+                    .splice(index..index, &values);
+            }),
         }
         0
     }
@@ -114,7 +130,17 @@ impl ChangePlan {
         &self.0
     }
 
-    pub(crate) fn apply(mut self, document: &mut JsonDocument) {
+    /// Changes a stored document.
+    pub(crate) fn apply_to_key(self, document: &mut Edit<'_, JsonDocument>) {
+        document.change_with_undo(|document, needs_undo| {
+            let mut undo = Undo::default();
+            self.apply(document, needs_undo.then_some(&mut undo));
+            move |document: &mut JsonDocument| undo.apply(document)
+        });
+    }
+
+    /// Changes a document, and adds to `undo` what that destroys.
+    pub(crate) fn apply(mut self, document: &mut JsonDocument, mut undo: Option<&mut Undo>) {
         // Apply the changes in reverse document order, so that descendants come before their ancestors. This keeps the
         // remaining addresses valid, because a change can only move the descendants of the changed node.
         self.0.sort_unstable_by(|a, b| b.0.cmp(&a.0));
@@ -122,7 +148,14 @@ impl ChangePlan {
         for (number, (address, change)) in self.0.into_iter().enumerate() {
             let change = if number == 0 { change } else { change.unshared() };
             document.weight += change.added_weight();
-            document.weight -= document.root.update(&address, |target| change.apply(target));
+            document.weight -= document
+                .root
+                .update(&address, &mut document.bytes, |target, bytes| {
+                    if let Some(undo) = &mut undo {
+                        undo.prepare(&address, target, &change);
+                    }
+                    change.apply(target, bytes)
+                });
         }
     }
 }
@@ -130,14 +163,24 @@ impl ChangePlan {
 /// Returns the result of a JSON Merge Patch for a node that does not exist yet.
 pub(crate) fn without_null_members(patch: &JsonValue) -> JsonValue {
     let mut result = JsonValue::Null;
-    merge(&mut result, patch);
+    merge(&mut result, patch, &mut 0);
     result
 }
 
+/// Replaces `target`, and returns its old weight.
+fn replace(target: &mut JsonValue, value: JsonValue, bytes: &mut usize) -> usize {
+    *bytes = *bytes + value.node().heap_bytes() - target.node().heap_bytes();
+    std::mem::replace(target, value).node().weight()
+}
+
 /// Removes the array elements outside `kept`, and returns their total weight.
-fn trim(target: &mut JsonValue, kept: Range<usize>) -> usize {
+fn trim(target: &mut JsonValue, kept: Range<usize>, bytes: &mut usize) -> usize {
     let array = target.array_mut().expect(OTHER_TYPE);
     let removed = (0..kept.start).chain(kept.end..array.len());
+    *bytes -= removed
+        .clone()
+        .map(|index| array.at(index).heap_bytes())
+        .sum::<usize>();
     let weight = removed.map(|index| array.at(index).weight()).sum();
     array.splice(kept.end..array.len(), &[]);
     array.splice(0..kept.start, &[]);
@@ -145,7 +188,11 @@ fn trim(target: &mut JsonValue, kept: Range<usize>) -> usize {
 }
 
 /// Removes the elements or members at `positions`, and returns their total weight.
-fn remove_children(target: &mut JsonValue, positions: &[usize]) -> usize {
+fn remove_children(target: &mut JsonValue, positions: &[usize], bytes: &mut usize) -> usize {
+    *bytes -= positions
+        .iter()
+        .map(|&position| target.node().child(position).heap_bytes())
+        .sum::<usize>();
     let values: usize = positions
         .iter()
         .map(|&position| target.node().child(position).weight())
@@ -159,23 +206,30 @@ fn remove_children(target: &mut JsonValue, positions: &[usize]) -> usize {
         .iter()
         .map(|&position| JsonNode::name_weight(object.at(position).0))
         .sum();
+    *bytes -= positions
+        .iter()
+        .map(|&position| object.at(position).0.heap_bytes())
+        .sum::<usize>();
     object.remove(positions);
     names + values
 }
 
 /// Applies a JSON Merge Patch to `target`. Returns the weight that was removed from `target`, plus the weight of the
 /// parts of `patch` that were not added.
-fn merge(target: &mut JsonValue, patch: &JsonValue) -> usize {
+fn merge(target: &mut JsonValue, patch: &JsonValue, bytes: &mut usize) -> usize {
     let JsonValue::Object(patch) = patch else {
-        return std::mem::replace(target, patch.clone()).node().weight();
+        return replace(target, patch.clone(), bytes);
     };
-    let mut excess = if let JsonValue::Object(_) = target {
-        JsonNode::Null.weight()
-    } else {
-        std::mem::replace(target, JsonObject::new(std::iter::empty()).into())
-            .node()
-            .weight()
+    let excess = match target {
+        JsonValue::Object(_) => JsonNode::Null.weight(),
+        _ => replace(target, JsonObject::new(std::iter::empty()).into(), bytes),
     };
+    excess + target.measured(bytes, |target, bytes| merge_members(target, patch, bytes))
+}
+
+/// Like [`merge`], for two objects.
+fn merge_members(target: &mut JsonValue, patch: &JsonObject, bytes: &mut usize) -> usize {
+    let mut excess = 0;
     let object = target.object_mut().expect("the target is an object by now");
     let mut removed = Vec::new();
     for (name, value) in patch.members() {
@@ -184,13 +238,14 @@ fn merge(target: &mut JsonValue, patch: &JsonValue) -> usize {
             excess += JsonNode::name_weight(name) + JsonNode::Null.weight();
             removed.extend(position);
         } else if let Some(position) = position {
-            excess += JsonNode::name_weight(name) + merge(object.value_mut(position), value);
+            excess += JsonNode::name_weight(name) + merge(object.value_mut(position), value, bytes);
         } else {
             let mut added = JsonValue::Null;
-            excess += merge(&mut added, value) - JsonNode::Null.weight();
+            excess += merge(&mut added, value, bytes) - JsonNode::Null.weight();
+            *bytes += name.heap_bytes();
             object.insert(name.clone(), added);
         }
     }
     removed.sort_unstable();
-    excess + remove_children(target, &removed)
+    excess + remove_children(target, &removed, bytes)
 }

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use holdfast_storage::encoding::size_class::round_up;
+
 use super::{JsonNode, JsonNumber, JsonValue, NODE_WEIGHT, REFERENCE_COUNT_BYTES};
 
 /// A JSON array.
@@ -64,6 +66,14 @@ impl JsonArray {
         }
     }
 
+    /// Returns clones of some elements.
+    pub(crate) fn values(&self, range: Range<usize>) -> impl Iterator<Item = JsonValue> {
+        range.map(|index| match &self.0 {
+            ArrayStorage::Values(values) => values[index].clone(),
+            ArrayStorage::Singles(_) | ArrayStorage::Doubles(_) => JsonValue::copy_of(self.at(index)),
+        })
+    }
+
     /// Calls `change` on an element. Panics if `index` is out of range.
     pub(crate) fn update<R>(&mut self, index: usize, change: impl FnOnce(&mut JsonValue) -> R) -> R {
         let mut element = JsonValue::Float(match &mut self.0 {
@@ -104,18 +114,22 @@ impl JsonArray {
         }
     }
 
-    pub(super) fn heap_bytes(&self, max_leaves: Option<usize>) -> usize {
+    /// See [`JsonNode::own_bytes`].
+    pub(super) fn own_bytes(&self) -> usize {
         let elements = match &self.0 {
             ArrayStorage::Singles(floats) => floats.capacity() * size_of::<f32>(),
             ArrayStorage::Doubles(floats) => floats.capacity() * size_of::<f64>(),
-            ArrayStorage::Values(values) => {
-                values.capacity() * size_of::<JsonValue>()
-                    + super::children_bytes(values.len(), max_leaves, |index, share| {
-                        values[index].heap_bytes(share)
-                    })
-            }
+            ArrayStorage::Values(values) => values.capacity() * size_of::<JsonValue>(),
         };
-        REFERENCE_COUNT_BYTES + size_of::<Self>() + elements
+        REFERENCE_COUNT_BYTES + size_of::<Self>() + round_up(elements)
+    }
+
+    /// Returns the sum of [`JsonNode::heap_bytes`] over the elements.
+    pub(super) fn elements_bytes(&self) -> usize {
+        match &self.0 {
+            ArrayStorage::Singles(_) | ArrayStorage::Doubles(_) => 0,
+            ArrayStorage::Values(values) => values.iter().map(|value| value.node().heap_bytes()).sum(),
+        }
     }
 
     /// Converts the storage to a wider representation if the current representation cannot hold `value`.

@@ -134,14 +134,26 @@ impl<'a> JsonNode<'a> {
         text.len() + 5 * escaped.count()
     }
 
-    /// Returns the total size of the subtree's heap allocations, in bytes. If `max_leaves` is set, the size is
-    /// estimated from a sample of at most that many leaves.
-    pub(crate) fn heap_bytes(self, max_leaves: Option<usize>) -> usize {
+    /// Returns the total size of the subtree's heap allocations, in bytes.
+    pub(crate) fn heap_bytes(self) -> usize {
+        self.own_bytes()
+            + match self {
+                Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) => 0,
+                Self::Array(array) => array.elements_bytes(),
+                Self::Object(object) => object
+                    .members()
+                    .map(|(name, value)| name.heap_bytes() + value.node().heap_bytes())
+                    .sum(),
+            }
+    }
+
+    /// Returns [`Self::heap_bytes`] without the children and their names, in constant time.
+    pub(crate) fn own_bytes(self) -> usize {
         match self {
             Self::Null | Self::Bool(_) | Self::Number(_) => 0,
             Self::String(text) => JsonString::heap_bytes_of(text),
-            Self::Array(array) => array.heap_bytes(max_leaves),
-            Self::Object(object) => object.heap_bytes(max_leaves),
+            Self::Array(array) => array.own_bytes(),
+            Self::Object(object) => object.own_bytes(),
         }
     }
 

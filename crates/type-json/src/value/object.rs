@@ -1,5 +1,6 @@
 //! JSON objects. Members are kept in insertion order.
 
+use holdfast_storage::encoding::size_class::round_up;
 use indexmap::IndexMap;
 
 use super::{JsonNode, JsonString, JsonValue, REFERENCE_COUNT_BYTES, keep_all_except};
@@ -98,6 +99,14 @@ impl JsonObject {
         }
     }
 
+    /// Moves the last member to `position`.
+    pub(crate) fn move_last_to(&mut self, position: usize) {
+        match &mut self.0 {
+            ObjectStorage::Scanned(members) => members[position..].rotate_right(1),
+            ObjectStorage::Hashed(table) => table.move_index(table.len() - 1, position),
+        }
+    }
+
     /// Removes the members at `positions`, which must be sorted and unique.
     pub(crate) fn remove(&mut self, positions: &[usize]) {
         let mut keep = keep_all_except(positions);
@@ -116,21 +125,18 @@ impl JsonObject {
         }
     }
 
-    pub(super) fn heap_bytes(&self, max_leaves: Option<usize>) -> usize {
+    /// See [`super::JsonNode::own_bytes`].
+    pub(super) fn own_bytes(&self) -> usize {
         const MEMBER_BYTES: usize = size_of::<(JsonString, JsonValue)>();
         /// Hash table overhead per member, in bytes: the stored hash, plus an index and a control byte in a table that
         /// is at most 7/8 full.
         const HASHING_BYTES: usize = 18;
         let storage = match &self.0 {
-            ObjectStorage::Scanned(members) => members.capacity() * MEMBER_BYTES,
+            ObjectStorage::Scanned(members) => round_up(members.capacity() * MEMBER_BYTES),
             ObjectStorage::Hashed(table) => {
                 size_of::<MemberTable>() + table.capacity() * (MEMBER_BYTES + HASHING_BYTES)
             }
         };
-        let content = super::children_bytes(self.len(), max_leaves, |position, share| {
-            let (name, value) = self.at(position);
-            name.heap_bytes() + value.heap_bytes(share)
-        });
-        REFERENCE_COUNT_BYTES + size_of::<Self>() + storage + content
+        REFERENCE_COUNT_BYTES + size_of::<Self>() + storage
     }
 }

@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use arcstr::ArcStr;
+use holdfast_storage::encoding::size_class::round_up;
 
 use super::REFERENCE_COUNT_BYTES;
 
@@ -40,7 +41,7 @@ impl JsonString {
     /// Returns the size of the allocation that [`JsonString::new`] makes for `text`, in bytes.
     pub(super) fn heap_bytes_of(text: &str) -> usize {
         if text.len() > MAX_INLINE_BYTES {
-            REFERENCE_COUNT_BYTES + text.len()
+            round_up(REFERENCE_COUNT_BYTES + text.len())
         } else {
             0
         }
@@ -77,12 +78,19 @@ impl JsonString {
         };
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    /// Keeps the first `len` bytes, which must end with a whole character.
+    pub(crate) fn truncate(&mut self, len: usize) {
         match self {
-            Self::Inline { .. } => 0,
-            Self::Exact(text) => Self::heap_bytes_of(text),
-            Self::Growable(text) => REFERENCE_COUNT_BYTES + size_of::<String>() + text.capacity(),
+            Self::Growable(text) if len >= MIN_GROWABLE_BYTES => Arc::make_mut(text).truncate(len),
+            Self::Inline { .. } | Self::Exact(_) | Self::Growable(_) => {
+                *self = Self::new(&self.as_str()[..len])
+            }
         }
+    }
+
+    /// Returns the heap usage in bytes, without the spare capacity of a string that was appended to.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        Self::heap_bytes_of(self.as_str())
     }
 }
 

@@ -32,10 +32,6 @@ impl Bits {
         self.len
     }
 
-    pub(super) fn allocated_bytes(&self) -> usize {
-        self.words.capacity() * 8
-    }
-
     pub(super) fn shrink_to_fit(&mut self) {
         self.words.shrink_to_fit();
     }

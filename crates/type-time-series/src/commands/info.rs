@@ -36,7 +36,7 @@ fn info(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (samples, from, reply) = (&series.samples, series.visible_from(), &mut *ctx.reply);
     let numbers = [
         ("totalSamples", samples.count(from, i64::MAX) as i64),
-        ("memoryUsage", series.memory_usage(0) as i64),
+        ("memoryUsage", series.memory_usage() as i64),
         (
             "firstTimestamp",
             samples.iter(from, i64::MAX).next().unwrap_or_default().timestamp,

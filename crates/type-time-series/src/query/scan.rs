@@ -1,7 +1,7 @@
 //! Finds the series of one server that match a query, and reads them.
 //!
-//! It locks one shard at a time, and only to copy the pointers to the labels and chunks. It reads them after the last
-//! shard, so a forbidden key fails the query before any sample can affect the reply.
+//! It locks all shards, so that it sees all of a TS.MADD or nothing, but only to copy the pointers to the labels and chunks. It
+//! reads them afterwards, so a forbidden key fails the query before any sample can affect the reply.
 //!
 //! Must not know: the format of replies.
 
@@ -108,15 +108,6 @@ impl FoundSeries {
     }
 }
 
-impl<'k> ScanScope<'_, 'k> {
-    fn with_shards<R>(&self, shards: &[u16], read: impl FnOnce(&Locked<'k>) -> R) -> Result<R, CmdError> {
-        Ok(match self.locked {
-            Some(locked) => read(locked),
-            None => read(&(self.lock)(&ShardSet::of(shards.iter().copied()))?),
-        })
-    }
-}
-
 impl SeriesQuery {
     /// Returns the matching series, in no particular order.
     ///
@@ -127,22 +118,17 @@ impl SeriesQuery {
         scope: &ScanScope<'_, '_>,
         memory: &WorkingMemory,
     ) -> Result<Vec<FoundSeries>, CmdError> {
+        let all = match scope.locked {
+            Some(locked) => self.find_all(scope, locked)?,
+            None => self.find_all(scope, &(scope.lock)(&ShardSet::All)?)?,
+        };
+        all.into_iter().map(|found| self.read(found, memory)).collect()
+    }
+
+    fn find_all(&self, scope: &ScanScope<'_, '_>, locked: &Locked<'_>) -> Result<Vec<Match>, CmdError> {
         let (mut all, mut bytes) = (Vec::new(), 0);
         for shard in 0..scope.keyspace.shard_count() as u16 {
-            let mut with_source = Vec::new();
-            let mut matches = scope.with_shards(&[shard], |locked| {
-                self.scan_shard(scope, locked, shard, &mut with_source)
-            })??;
-            for (key, source) in with_source {
-                let shards = [shard, scope.keyspace.shard_of(key_slot(&source))];
-                let found = scope.with_shards(&shards, |locked| {
-                    let find = |key| find_series(locked, scope.db, key, scope.now_ms);
-                    let series = find(&key).filter(|series| self.filter.matches(&series.labels))?;
-                    let latest = find(&source).and_then(|found| found.open_bucket(&source, (&key, series)));
-                    Some(self.capture(&key, series, latest))
-                })?;
-                matches.extend(found);
-            }
+            let matches = self.scan_shard(scope, locked, shard)?;
             bytes += matches
                 .iter()
                 .map(|found| ITEM_BYTES + found.key.len())
@@ -152,16 +138,15 @@ impl SeriesQuery {
             }
             all.extend(matches);
         }
-        all.into_iter().map(|found| self.read(found, memory)).collect()
+        Ok(all)
     }
 
-    /// Returns the matches of one shard. If a match needs its source too, adds both keys to `with_source` instead.
+    /// Returns the matches of one shard.
     fn scan_shard(
         &self,
         scope: &ScanScope<'_, '_>,
         locked: &Locked<'_>,
         shard: u16,
-        with_source: &mut Vec<(Vec<u8>, Vec<u8>)>,
     ) -> Result<Vec<Match>, CmdError> {
         let mut matches = Vec::new();
         for key in self
@@ -183,10 +168,11 @@ impl SeriesQuery {
                 continue;
             }
             let source = series.source.as_deref().filter(|_| self.range.wants_latest);
-            match source.filter(|source| !scope.needs_one_slot || key_slot(source) == slot) {
-                Some(source) => with_source.push((key.into(), source.into())),
-                None => matches.push(self.capture(key, series, None)),
-            }
+            let source = source.filter(|source| !scope.needs_one_slot || key_slot(source) == slot);
+            let latest = source.and_then(|source| {
+                find_series(locked, scope.db, source, scope.now_ms)?.open_bucket(source, (key, series))
+            });
+            matches.push(self.capture(key, series, latest));
         }
         Ok(matches)
     }

@@ -26,9 +26,10 @@ fn store(samples: &[Sample]) -> TimeSeries {
 }
 
 #[test]
-fn regular_metrics_take_at_most_two_bytes_per_sample() {
+fn regular_metrics_take_about_two_bytes_per_sample() {
     const COUNT: i64 = 20_000;
-    // Each metric has a name, the jitter of its timestamps in ms, its limit in bytes, and a step from the last value.
+    // Each metric has a name, the jitter of its timestamps in ms, its limit in bytes with the allocator's rounding,
+    // and a step from the last value.
     type Step = fn(f64, &mut SmallRng) -> f64;
     let tenths: Step = |last, rng| ((last * 10.0).round() + f64::from(rng.random_range(-3..=3))) / 10.0;
     let metrics: [(&str, i64, f64, Step); 7] = [
@@ -38,10 +39,10 @@ fn regular_metrics_take_at_most_two_bytes_per_sample() {
         ("percentage from 0 to 100", 0, 2.0, |_, rng| {
             rng.random_range(0..=100).into()
         }),
-        ("counter that grows by up to 1,000", 0, 2.0, |last, rng| {
+        ("counter that grows by up to 1,000", 0, 2.25, |last, rng| {
             last + f64::from(rng.random_range(0..1000))
         }),
-        ("noise from 0.00 to 100.00", 0, 2.5, |_, rng| {
+        ("noise from 0.00 to 100.00", 0, 2.75, |_, rng| {
             f64::from(rng.random_range(0..=10_000)) / 100.0
         }),
         ("noise with all 53 bits", 0, 9.0, |_, rng| rng.random()),
@@ -53,7 +54,7 @@ fn regular_metrics_take_at_most_two_bytes_per_sample() {
             let timestamp = 1_700_000_000_000 + index * 10_000 + rng.random_range(0..=jitter_ms);
             Sample { timestamp, value }
         };
-        let bytes = store(&(0..COUNT).map(sample).collect::<Vec<_>>()).memory_usage(0) as f64 / COUNT as f64;
+        let bytes = store(&(0..COUNT).map(sample).collect::<Vec<_>>()).memory_usage() as f64 / COUNT as f64;
         println!("{bytes:.2} bytes per sample: {name}");
         assert!(bytes <= limit, "{name}: {bytes}");
     }

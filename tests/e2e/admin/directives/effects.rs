@@ -14,9 +14,9 @@ use super::start;
 #[test]
 fn hello_and_info_report_the_version_and_zone() -> Result<()> {
     let (_server, mut client) = start(&Options::new())?;
-    assert_eq!(info(&mut client, "server", "redis_version")?, "7.4.0");
+    assert_eq!(info(&mut client, "server", "redis_version")?, "8.8.0");
     for (directive, field, value) in [
-        ("reported-redis-version", "redis_version", "8.8.0"),
+        ("reported-redis-version", "redis_version", "7.2.0"),
         ("availability-zone", "availability_zone", "west"),
     ] {
         assert!(
@@ -35,7 +35,7 @@ fn hello_and_info_report_the_version_and_zone() -> Result<()> {
 fn the_version_line_depends_on_the_program_name() -> Result<()> {
     let binary = Binary::find(Role::Subject)?;
     for (name, line) in [
-        ("/bin/redis-server", "Redis server v=7.4.0 sha="),
+        ("/bin/redis-server", "Redis server v=8.8.0 sha="),
         ("valkey-server", "Valkey server v=9.1.0 sha="),
     ] {
         let output = Command::new(binary.path()).arg0(name).arg("--version").output()?;

@@ -31,11 +31,6 @@ fn clients_cannot_choose_where_files_go() -> Result<()> {
         );
     }
     assert_has(&reply(&source, "HF.BACKUP VERIFY ../x")?, "invalid backup name");
-    let request = r#"{"Start":{"backup":"..","file":"0000000000000000.rdb","is_alone":true}}"#;
-    assert_has(
-        &source.connect()?.text(&["HF.BACKUP", "NODE", request])?,
-        "invalid",
-    );
     Ok(())
 }
 

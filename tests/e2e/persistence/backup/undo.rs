@@ -304,3 +304,17 @@ fn a_tool_with_keys_refuses_unencrypted_files() -> Result<()> {
     find(&path, &lenient)?;
     restore(&path, &target, &lenient)
 }
+
+#[test]
+fn a_change_is_found_in_the_database_that_it_changes() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let source = start_archiving(&archiving(&path))?;
+    run(&source, &["SET k 1", "COPY k k DB 1"])?;
+    archived(&[&source])?;
+    for (db, command) in [("0", "set"), ("1", "copy")] {
+        let changes = backup_tool(&["find", &path, "--changes-of", "k", "--db", db])?["changes"].take();
+        assert_eq!(changes.as_array().map(Vec::len), Some(1), "{changes}");
+        assert_has(&changes.to_string().to_lowercase(), command);
+    }
+    Ok(())
+}

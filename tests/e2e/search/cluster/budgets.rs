@@ -1,6 +1,6 @@
 //! Tests that the parts of a query in a cluster evict no keys, and stop when their client is killed (ADR 0054).
 
-use holdfast_tests::ask::{number, uncounted_bytes};
+use holdfast_tests::ask::{number, query_bytes};
 
 use super::*;
 
@@ -34,11 +34,11 @@ fn start(count: usize, text: &str, slow_nodes: &[usize]) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Waits until the memory that does not count toward `maxmemory` satisfies `holds` on every node.
+/// Waits until the memory of queries satisfies `holds` on every node.
 fn wait_for_charges(cluster: &Cluster, what: &str, holds: impl Fn(u64) -> bool) -> Result<()> {
     (0..cluster.count()).try_for_each(|node| {
         let mut client = shop::connect(cluster, node)?;
-        wait_until(what, || Ok(holds(uncounted_bytes(&mut client)?)))
+        wait_until(what, || Ok(holds(query_bytes(&mut client)?)))
     })
 }
 

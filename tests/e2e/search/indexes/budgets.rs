@@ -1,6 +1,6 @@
 //! Tests that queries, cursors, paths and indexes stay within their budgets, and that only data evicts data (ADR 0054).
 
-use holdfast_tests::ask::{digest, number, uncounted_bytes};
+use holdfast_tests::ask::{digest, number, query_bytes};
 
 use super::*;
 
@@ -13,10 +13,14 @@ fn large_rows(rows: usize) -> String {
 
 /// Starts a server with the index `idx`, and leaves it 4 MB before it evicts keys.
 fn start_nearly_full(options: Options) -> Result<(Server, Client)> {
-    let (server, mut client) = start(options.directive("maxmemory-policy", "allkeys-lru"))?;
+    let (server, mut client) = start(
+        options
+            .directive("maxmemory-policy", "allkeys-lru")
+            .directive("search-total-memory-limit", "32mb"),
+    )?;
     run(&mut client, &format!("FT.CREATE idx {DEFINITION}"))?;
     fill(&mut client, 500)?;
-    let limit = number(&mut client, "memory", "used_memory")? + 4_000_000;
+    let limit = number(&mut client, "memory", "used_memory_dataset")? + 4_000_000;
     run(&mut client, &format!("CONFIG SET maxmemory {limit}"))?;
     Ok((server, client))
 }
@@ -52,7 +56,7 @@ fn cursors_evict_no_keys_and_leave_memory_for_other_users() -> Result<()> {
     let refusal = (0..20).find_map(|_| run(&mut client, &open(3)).err());
     let refusal = refusal.context("the cursors have no limit")?.to_string();
     assert!(refusal.contains("The cursors of this user"), "{refusal}");
-    assert!(uncounted_bytes(&mut client)? > 10_000_000);
+    assert!(query_bytes(&mut client)? > 10_000_000);
     run(&mut log_in_as_new_user(&server)?, &open(2))?;
     run(
         &mut client,
@@ -62,7 +66,7 @@ fn cursors_evict_no_keys_and_leave_memory_for_other_users() -> Result<()> {
 
     run(&mut client, "FT.DROPINDEX idx")?;
     wait_until("the cursors are no longer charged", || {
-        Ok(uncounted_bytes(&mut client)? < 500_000)
+        Ok(query_bytes(&mut client)? < 500_000)
     })
 }
 
@@ -111,7 +115,7 @@ fn a_running_query_is_charged_and_client_kill_stops_it() -> Result<()> {
     let id = ask(&mut victim, "CLIENT ID")?;
     victim.send(&holdfast_tests::words::split(&query)?)?;
     wait_until("the query's memory is charged", || {
-        Ok(uncounted_bytes(&mut client)? > 500_000)
+        Ok(query_bytes(&mut client)? > 500_000)
     })?;
     run(&mut client, &format!("CLIENT KILL ID {id}"))?;
     wait_until("the query has stopped", || {

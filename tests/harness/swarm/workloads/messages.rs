@@ -1,5 +1,6 @@
 //! Clients that wait for the server: subscribers, client-side caches and blocked clients.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -172,7 +173,7 @@ fn cache_and_change(session: &mut Session<'_>) -> Option<()> {
             .try_call(&key, &[command(change)])
             .reply()
             .filter(|reply| !reply.is_error())?;
-        await_invalidation(&mut reader, session, &key, change)?;
+        await_invalidation(&mut reader, &mut HashSet::new(), session, &key, change)?;
         session.pause(50).then_some(())?;
     }
     Some(())
@@ -190,28 +191,32 @@ fn cache_for_the_episode(session: &mut Session<'_>) -> Option<()> {
             .into_iter()
             .chain(reads),
     ))?;
-    (!replies.iter().any(Reply::is_error)).then_some(())?;
+    // An invalidation among the replies, as after the loss of a primary, has ended the tracking of the earlier keys.
+    (!replies.iter().any(Reply::is_error) && reader.skipped_pushes == 0).then_some(())?;
     while session.pause(100) {}
     // A small table of tracked keys has invalidated some of them already.
     session.shared.has("!tracking-table-max-keys").then_some(())?;
+    // A migration has invalidated the keys of its slots already.
+    let invalidated = &mut HashSet::new();
     for key in keys {
         session
             .call(&key, &[command(&format!("SET {key} now"))])
             .reply()?;
-        await_invalidation(&mut reader, session, &key, "a key that was missing")
+        await_invalidation(&mut reader, invalidated, session, &key, "a key that was missing")
             .filter(|is_rest_cached| *is_rest_cached)?;
     }
     Some(())
 }
 
-/// Waits until `key` is invalidated. Returns `false` if the whole cache is, and `None` if the connection is of no more use.
+/// Waits until `key` is among the `invalidated` keys. Returns `false` if the whole cache is, and `None` if the connection is of no more use.
 fn await_invalidation(
     reader: &mut Connection<'_>,
+    invalidated: &mut HashSet<String>,
     session: &Session<'_>,
     key: &str,
     change: &str,
 ) -> Option<bool> {
-    loop {
+    while !invalidated.contains(key) {
         // A client also drops its cache when the connection closes.
         let Some(push) = reader.receive_unchecked(|_| false).ok()? else {
             // Outside a cluster, the reader stays on the former primary, which may have restarted as a replica.
@@ -225,10 +230,17 @@ fn await_invalidation(
             return None;
         };
         let keys = push.elements()?.pop()?;
-        if keys.is_null() || keys.elements()?.iter().any(|name| name.text() == Some(key)) {
-            return Some(!keys.is_null());
+        if keys.is_null() {
+            return Some(false);
         }
+        invalidated.extend(
+            keys.elements()?
+                .into_iter()
+                .filter_map(Reply::text)
+                .map(str::to_owned),
+        );
     }
+    Some(true)
 }
 
 impl Workload for Blocked {

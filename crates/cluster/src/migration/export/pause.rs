@@ -2,12 +2,11 @@
 //!
 //! Must not know: what is sent meanwhile.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::state::Migration;
 use holdfast_engine::Engine;
-use holdfast_engine::routing::slot_pause::{SlotPause, SlotPauseGuard};
+use holdfast_engine::write_stop::WriteStop;
 
 use super::super::Migrations;
 
@@ -17,23 +16,26 @@ pub(super) struct Pause<'a> {
     migrations: &'a Migrations,
     migration: &'a Migration,
     began: Instant,
-    _hold: SlotPauseGuard,
+    _stop: WriteStop,
 }
 
 impl<'a> Pause<'a> {
     /// Pauses writes to the slots. Returns only after all running writes to these slots have finished.
     pub(super) fn begin(
         engine: &'a Engine,
-        slot_pause: &Arc<SlotPause>,
+        stop: WriteStop,
         migrations: &'a Migrations,
         migration: &'a Migration,
     ) -> Self {
+        let began = Instant::now();
+        stop.pause();
+        stop.wait_for_writes(&|| false);
         Self {
             engine,
             migrations,
             migration,
-            began: Instant::now(),
-            _hold: slot_pause.hold(&engine.keyspace, migration.slots.clone()),
+            began,
+            _stop: stop,
         }
     }
 

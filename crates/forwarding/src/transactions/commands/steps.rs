@@ -5,18 +5,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_cluster_transactions::{Failure, Mode};
+use holdfast_cluster_transactions::Mode;
 use holdfast_commands::key_positions::needs_all_shards;
 use holdfast_commands::spec::{DatabaseArgs, Flags, Split};
 use holdfast_commands::split::{keys_of_sort_patterns, used_keys};
 use holdfast_engine::transactions::tentative::{self, DataCommand};
 use holdfast_resp::{Reply, RespValue, decode_value};
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
 
 use super::{Answer, Command, Links, targets};
 use crate::transactions::attempt::{Attempt, Planned, Stop, invalid_reply};
 use crate::transactions::messages::{Call, Caller, Commands, Key, Outcome, Step};
-use crate::transactions::{MAX_BYTES, with_worker};
+use crate::transactions::with_worker;
 
 impl Attempt<'_> {
     pub(super) async fn run_in_steps(&mut self, command: &Command<'_>, links: Links) -> Result<Answer, Stop> {
@@ -118,7 +117,6 @@ impl Attempt<'_> {
             .filter_map(|(key, may_change)| may_change.then_some(key))
             .collect();
         let call = Call {
-            patterns,
             exports: changed.clone(),
             ..command.call(command.encoded())
         };
@@ -145,9 +143,7 @@ impl Attempt<'_> {
         let (mut patterns, mut bytes) = (Vec::new(), 0);
         for key in keys_of_sort_patterns(&frame, &elements) {
             bytes += size_of::<Planned>() + key.len();
-            if bytes > MAX_BYTES {
-                return Err(Failure::Full.into());
-            }
+            self.check_size(bytes)?;
             patterns.push(key.into());
         }
         self.gather(command, patterns).await
@@ -241,8 +237,8 @@ impl Attempt<'_> {
             entry: command.entry,
             frame: command.frame(),
         };
-        let (empty, mut reply) = (Keyspace::new(self.databases, 1), Reply::default());
-        if let Err(error) = with_worker(|w| tentative::probe(w, &mut empty.lock(&ShardSet::All), trial)) {
+        let mut reply = Reply::default();
+        if let Err(error) = with_worker(|w| tentative::probe_empty(w, trial)) {
             reply.error(&error.to_string());
             return Ok(reply.into_inner().into());
         }
@@ -283,7 +279,7 @@ impl Attempt<'_> {
         ))
     }
 
-    async fn steps<const N: usize>(&mut self, steps: [Planned; N]) -> Result<[Outcome; N], Stop> {
+    pub(super) async fn steps<const N: usize>(&mut self, steps: [Planned; N]) -> Result<[Outcome; N], Stop> {
         self.round(steps.into())
             .await?
             .try_into()

@@ -4,7 +4,7 @@ use holdfast_acl::{Catalog, Denied};
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Acl, Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Acl, Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::acl::catalog;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::session::Flow;
@@ -18,6 +18,7 @@ pub(super) const ACL_CAT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|cat",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "6.0.0",
@@ -54,6 +55,7 @@ pub(super) const ACL_GENPASS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl|genpass",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "6.0.0",

@@ -235,8 +235,8 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Later(Box::pin(async move {
         // Check again while nothing can write, because a new key would be lost with its slot.
         let keyspace = &cluster.engine.keyspace;
-        let _pause = cluster.routing.slot_pause.hold(keyspace, mine.clone());
-        let _drain = slot_owner::drain(&cluster, &mine).await?;
+        let mut stop = slot_owner::pause_writes(&cluster, mine.clone());
+        slot_owner::drain(&cluster, &mut stop).await?;
         if holdfast_cluster::slots::total(keyspace) > 0 {
             return Err(PlaneError::Failed(NOT_EMPTY.to_owned()));
         }

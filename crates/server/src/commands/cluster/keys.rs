@@ -81,7 +81,7 @@ pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         {
             return Err(ServerError(format!("ERR Slot {slot} is being imported")));
         }
-        if routing.is_sealed() || routing.slot_pause.holds(slot) {
+        if w.engine.write_stops.would_lose(slot) {
             let wait = may_wait.then(|| Flow::Wait(WaitReason::Cluster.until_woken()));
             return wait.ok_or_else(|| ServerError(Redirect::Wait.text()));
         }

@@ -9,6 +9,7 @@ use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster::{react, slot_owner};
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_cluster_state::{NodeId, SlotSet};
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 
 use super::super::ServerError;
 use super::admin::{Outcome, agree, error, ok_after, propose, slot, text};
@@ -89,7 +90,8 @@ fn migrating(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
         // An open slot gets no new holds. The old ones must end first, because their keys could not migrate.
-        let _drain = slot_owner::drain(&cluster, &SlotSet::from_iter([slot])).await?;
+        let mut stop = WriteStop::new(&cluster.engine, StopCause::Handoff(SlotSet::from_iter([slot])));
+        slot_owner::drain(&cluster, &mut stop).await?;
         let agreed = agree(&cluster, ClusterEntry::MarkMigrating { slot, to }).await;
         cluster.view_owner.applied().await;
         agreed

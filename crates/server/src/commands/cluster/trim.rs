@@ -9,7 +9,7 @@ use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::READONLY;
 use holdfast_engine::apply::Source;
 use holdfast_engine::routing::route::Redirect;
@@ -23,6 +23,7 @@ pub(super) const TRIMSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "trimslots",
         arity: -5,
+        scope: Scope::OneNode,
         flags: flags!(Flags: WRITE, ALL_SHARDS, LOGGED),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Server,
@@ -58,7 +59,7 @@ fn trim_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 return Err(ServerError::new(READONLY));
             }
             ensure_unserved(cluster, &slots)?;
-            if cluster.routing.is_sealed() {
+            if w.engine.write_stops.is_log_closed() {
                 let wait = may_wait.then(|| Flow::Wait(WaitReason::Cluster.until_woken()));
                 return wait.ok_or_else(|| ServerError(Redirect::Wait.text()));
             }

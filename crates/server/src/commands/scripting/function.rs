@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
 use holdfast_engine::scripting::libraries::{Change, Library};
@@ -96,6 +96,7 @@ const KILL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|kill",
         arity: 2,
+        scope: Scope::Primaries(Merge::OneSucceeded),
         flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -113,6 +114,7 @@ const LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|list",
         arity: -2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -155,6 +157,7 @@ const STATS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|stats",
         arity: 2,
+        scope: Scope::OneNode,
         flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,

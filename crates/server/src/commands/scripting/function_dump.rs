@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use holdfast_base_memory::request;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
 use holdfast_engine::execute;
 use holdfast_engine::session::Flow;
+use holdfast_engine::worker::Source;
 use holdfast_rdb::payload::{open, seal};
 use holdfast_rdb::read;
 use holdfast_rdb::write::RdbWriter;
@@ -32,6 +34,7 @@ const DUMP: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|dump",
         arity: 2,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -125,7 +128,9 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
             _ => return Err(ServerError::new("ERR given type is not a function")),
         }
-        let code = read::string(&mut body).map_err(|_| ServerError::new("ERR Failed loading library"))?;
+        let code = request::refusable(call.w.source == Source::Clients, || read::string(&mut body))
+            .map_err(ServerError::new)?;
+        let code = code.map_err(|_| ServerError::new("ERR Failed loading library"))?;
         libraries.push(read_library(call, &code)?);
     }
     if cluster_wide::applies(call)? {

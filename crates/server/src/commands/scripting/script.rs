@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::scripting::busy::{BUSY_FUNCTION, BUSY_SCRIPT, ScriptKind, Unkillable};
 use holdfast_engine::scripting::cache::parse_sha;
 use holdfast_engine::scripting::local::Local;
@@ -35,6 +35,7 @@ const DEBUG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|debug",
         arity: 3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -59,6 +60,7 @@ const EXISTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|exists",
         arity: -3,
+        scope: Scope::Primaries(Merge::Max),
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -77,6 +79,7 @@ const FLUSH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|flush",
         arity: -2,
+        scope: Scope::Nodes,
         flags: flags!(Flags: NOSCRIPT, LOGGED),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -115,6 +118,7 @@ const KILL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|kill",
         arity: 2,
+        scope: Scope::Primaries(Merge::OneSucceeded),
         flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -132,6 +136,7 @@ const LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|load",
         arity: 3,
+        scope: Scope::Nodes,
         flags: flags!(Flags: NOSCRIPT, STALE, LOGGED),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
@@ -150,6 +155,7 @@ const SHOW: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|show",
         arity: 3,
+        scope: Scope::AnyPrimary,
         flags: flags!(Flags: NOSCRIPT, STALE),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,

@@ -56,7 +56,7 @@ impl Connection {
 
     /// Returns `true` if replies wait for the AOF, the replicas or another node.
     pub(super) fn owes_replies(&self) -> bool {
-        self.out.is_held() || self.session.relay_status().owes_replies
+        self.out.is_held() || self.session.client.is_publishing() || self.session.relay_status().owes_replies
     }
 
     /// Returns `true` if no reply is left to wait for. Unlike [`Self::owes_replies`], this counts blocked requests too.

@@ -78,7 +78,8 @@ impl Connection {
             return;
         }
         let mut done = 0;
-        if self.pending() == 0 && reply_dependency == Awaits::Nothing {
+        if self.pending() == 0 && reply_dependency == Awaits::Nothing && !self.session.client.is_publishing()
+        {
             let end = w.reply.len().min(MAX_WRITE_BYTES);
             while done < end {
                 let written = if w.reply.has_shared() {
@@ -198,6 +199,9 @@ impl Connection {
         if self.out.pending() == 0 && !self.out.is_held() {
             return self.stream.poll_flush(cx);
         }
+        if self.session.client.is_publishing() {
+            return Poll::Pending;
+        }
         let sent = self.poll_send_buffer(cx);
         self.out.free_sent();
         sent
@@ -272,7 +276,9 @@ impl Connection {
     }
 
     pub(super) fn output_high(&self) -> usize {
-        if self.session.engine.client_memory.is_crowded() {
+        if self.session.client.is_publishing() {
+            0
+        } else if self.session.engine.client_memory.is_crowded() {
             OUTPUT_HIGH_CONGESTED_BYTES
         } else {
             OUTPUT_HIGH_BYTES
@@ -307,7 +313,7 @@ impl Connection {
             client = client.id,
             addr = client.addr,
             pending,
-            "closing a client: its output exceeds client-output-buffer-limit or a quarter of the free memory"
+            "closing a client: its output exceeds client-output-buffer-limit or its share of the memory beside maxmemory"
         );
         self.count_overflow();
     }

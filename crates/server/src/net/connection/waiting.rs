@@ -35,11 +35,7 @@ pub(super) enum Waiting {
     },
 }
 
-impl Waiting {
-    pub(super) fn is_for_eviction(&self) -> bool {
-        matches!(self, Self::Retry { reason, .. } if *reason == WaitReason::Eviction)
-    }
-}
+impl Waiting {}
 
 impl Waiting {
     /// Returns `true` if the awaited reply need not pass the reply gate. See [`crate::commands::cluster::is_repair`].
@@ -136,7 +132,13 @@ impl Connection {
             self.follow(flow);
             w.end_batch();
         });
-        if self.waiting.is_for_eviction() {
+        if matches!(
+            self.waiting,
+            Waiting::Retry {
+                reason: WaitReason::Eviction,
+                ..
+            }
+        ) {
             // Use `yield_now` instead of waking this task directly, so that the runtime polls the other sockets before
             // this connection runs again.
             let _pending = pin!(tokio::task::yield_now()).poll(cx);

@@ -3,22 +3,18 @@
 use std::thread;
 
 use holdfast_cluster::in_sync;
+use holdfast_cluster::slot_owner::pause_writes;
 use holdfast_commands::args::Args;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::execute::Caller;
 use holdfast_engine::registry::Run;
-use holdfast_engine::routing::slot_pause::SlotPause;
 use holdfast_engine::worker::Source;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_resp::OwnedFrame;
 
 use super::*;
 
 impl Node {
-    fn slot_pause(&self) -> Arc<SlotPause> {
-        let cluster = self.fixture.server.cluster.get().expect("cluster mode");
-        Arc::clone(&cluster.routing.slot_pause)
-    }
-
     fn cron(&mut self) {
         cluster::react::cron(&self.fixture.cluster(), &mut self.fixture.w);
     }
@@ -101,13 +97,13 @@ fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
 #[test]
 fn slot_handoff_waits_for_a_running_script() {
     // The script continues once a client subscribes to `go`.
-    const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('publish', 'begun', '') \
+    const SCRIPT: &str = "redis.call('set', KEYS[1], 1) \
                           repeat until redis.call('pubsub', 'numsub', 'go')[2] > 0 \
                           return redis.call('set', KEYS[2], 1)";
     let mut node = Node::new();
     let (mut runs, mut hears) = (node.fixture.session(), node.fixture.session());
-    node.fixture.run(&mut hears, "SUBSCRIBE begun");
-    let (server, slot_pause) = (Arc::clone(&node.fixture.server), node.slot_pause());
+
+    let (server, cluster) = (Arc::clone(&node.fixture.server), node.fixture.cluster());
     let hold = thread::scope(|scope| {
         let script = scope.spawn(|| {
             let mut w = Worker::new(Arc::clone(&server.engine), 0);
@@ -117,11 +113,11 @@ fn slot_handoff_waits_for_a_running_script() {
             let _flow = runs.process(&mut &input[..], &mut w, usize::MAX);
             String::from_utf8(w.reply.take()).expect("text")
         });
-        while !hears.client.has_mail() && !script.is_finished() {
+        while server.engine.scripts.busy.on_thread(0).is_none() && !script.is_finished() {
             thread::yield_now();
         }
-        let hold = scope.spawn(|| slot_pause.hold(&server.engine.keyspace, SlotSet::from_iter([A])));
-        while !slot_pause.is_on() {
+        let hold = scope.spawn(|| pause_writes(&cluster, SlotSet::from_iter([A])));
+        while !server.engine.write_stops.has_handoff() {
             thread::yield_now();
         }
         node.fixture.run(&mut hears, "SUBSCRIBE go");
@@ -161,9 +157,7 @@ fn blocked_client_is_not_served_during_slot_handoff() {
     let args = Args::new(&frame);
     execute::run_locked(&mut node.fixture.w, &caller, entry, handler, args, &mut locked);
     drop(locked);
-    let hold = node
-        .slot_pause()
-        .hold(&server.engine.keyspace, SlotSet::from_iter([A]));
+    let hold = pause_writes(&node.fixture.cluster(), SlotSet::from_iter([A]));
     blocking::serve_ready(&mut node.fixture.w);
     node.fixture.w.reply.clear();
     node.cron();
@@ -180,15 +174,25 @@ fn blocked_client_is_not_served_during_slot_handoff() {
 fn the_end_of_a_handoff_wakes_its_writers() {
     let mut node = Node::new();
     let (engine, cluster) = (Arc::clone(&node.fixture.server.engine), node.fixture.cluster());
-    let hold = node.slot_pause().hold(&engine.keyspace, SlotSet::from_iter([A]));
+    let hold = pause_writes(&cluster, SlotSet::from_iter([A]));
     let mut s = node.fixture.waiting("INCR a");
     drop(hold);
     assert_eq!(node.fixture.resume(&mut s), ":1 ");
 
-    cluster.routing.set_sealed(true);
+    let stop = WriteStop::new(&engine, StopCause::ClusterFailover);
+    stop.close_log();
     let mut s = node.fixture.waiting("INCR a");
-    cluster.routing.set_sealed(false);
+    drop(stop);
     assert_eq!(node.fixture.resume(&mut s), ":2 ");
+}
+
+#[test]
+fn a_handoff_pauses_a_write_whose_first_key_is_in_another_slot() {
+    let mut node = Node::new();
+    let _stop = pause_writes(&node.fixture.cluster(), SlotSet::from_iter([A]));
+    let mut s = node.fixture.session();
+    s.is_standalone = true;
+    node.check(&mut s, &[("SET foo 1", "+OK "), ("MSET foo 2 a 2", "")]);
 }
 
 #[test]
@@ -273,7 +277,7 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     });
     assert_eq!(output, "+OK ");
     node.check(&mut writes, &[("SET a 1", MOVED_A)]);
-    assert!(!node.slot_pause().is_on());
+    assert!(!node.fixture.server.engine.write_stops.has_handoff());
 }
 
 /// Checks that only acknowledgements from in-sync replicas count, because no other replica can be promoted.

@@ -33,7 +33,7 @@ impl Owner {
         match self {
             Self::Key(db, key) => {
                 let mut locked = keyspace.lock_unless_slow(keyspace.shard_of(keyspace.hash(key).slot))?;
-                locked.value_to_cool(*db, key)?.nodes().map(f)
+                locked.entry_to_cool(*db, key)?.value_mut().nodes().map(f)
             }
             Self::Snapshot(image) => ValueMut::of(&mut image.upgrade()?.lock().value).nodes().map(f),
         }

@@ -15,6 +15,7 @@ use super::entry::{item_from_parts, span_of_first};
 use super::{EMPTY_BYTES, HEADER, Item, Listpack};
 use crate::encoding::relocate::Relocator;
 use crate::encoding::size_class;
+use crate::encoding::size_class::round_up;
 
 /// A compact form of a listpack. It omits the length field (backlen) that a listpack stores after each entry.
 #[derive(Debug)]
@@ -67,7 +68,7 @@ impl DensePack {
 
     /// Returns the heap usage in bytes.
     pub(crate) fn memory_usage(&self) -> usize {
-        size_of::<Self>() + self.main.len() + self.rest.len()
+        size_of::<Self>() + round_up(self.main.len()) + round_up(self.rest.len())
     }
 
     /// Returns the size of [`DensePack::to_listpack`].

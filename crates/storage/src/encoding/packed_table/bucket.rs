@@ -20,6 +20,7 @@ use std::hint::black_box;
 
 use super::super::prefetch::prefetch;
 use crate::encoding::relocate::Relocator;
+use crate::encoding::size_class::round_up;
 
 use smallvec::SmallVec;
 
@@ -257,14 +258,15 @@ impl PackedBucket {
         match self {
             PackedBucket::Packed(blob) => Sizes {
                 packed: blob.len(),
-                large: 0,
+                rest: round_up(blob.len()) - blob.len(),
                 large_len: 0,
             },
             PackedBucket::Mixed(mixed) => Sizes {
                 packed: mixed.blob.len(),
-                large: mixed.large.iter().map(|data| data.len()).sum::<usize>()
+                rest: round_up(mixed.blob.len()) - mixed.blob.len()
+                    + mixed.large.iter().map(|data| round_up(data.len())).sum::<usize>()
                     + size_of::<Mixed>()
-                    + mixed.large.capacity() * size_of::<Box<[u8]>>(),
+                    + mixed.large.len() * size_of::<Box<[u8]>>(),
                 large_len: mixed.large.len(),
             },
         }
@@ -316,7 +318,8 @@ impl PackedBucket {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sizes {
     pub(super) packed: usize,
-    pub(super) large: usize,
+    /// All other bytes: the large entries, and what the allocator adds to the blob.
+    pub(super) rest: usize,
     pub(super) large_len: usize,
 }
 

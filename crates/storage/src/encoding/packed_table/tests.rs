@@ -47,7 +47,7 @@ fn check<const VALUES: bool>(table: &PackedTable<VALUES>) {
         let bucket = &table.chunks[index >> CHUNK_BITS][index % CHUNK];
         let one = bucket.sizes();
         sizes.packed += one.packed;
-        sizes.large += one.large;
+        sizes.rest += one.rest;
         sizes.large_len += one.large_len;
         let view = bucket.view::<VALUES>();
         entries += view.len();

@@ -11,6 +11,7 @@ use crate::cold::{
     ColdError, LONG_VALUE_BYTES, NeededNodes, NodeInfo, NodePosition, NodeRecord, NodeSequence,
 };
 use crate::encoding::listpack::Needle;
+use crate::encoding::measured::Part;
 use crate::types::list::List;
 use crate::value::Value;
 
@@ -131,7 +132,7 @@ impl NodeSequence for Quicklist {
 
     fn slice(&self, positions: RangeInclusive<NodePosition>) -> Value {
         let range = self.index_of(*positions.start())..self.index_of(positions.end().saturating_add(1));
-        let nodes: VecDeque<ListNode> = self.nodes.range(range).cloned().collect();
+        let nodes: super::ListNodes = self.nodes.range(range).cloned().collect();
         Value::List(List::from_quicklist(Self {
             len: nodes.iter().map(ListNode::count).sum(),
             nodes,
@@ -142,12 +143,12 @@ impl NodeSequence for Quicklist {
     fn attach(&mut self, position: NodePosition) -> Arc<NodeRecord> {
         let n = self.index_of(position);
         self.may_have_records = true;
-        self.nodes[n].attach()
+        self.nodes.edit(n).attach()
     }
 
     fn release(&mut self, position: NodePosition) {
         let n = self.index_of(position);
-        if let Some(node) = self.nodes.get_mut(n) {
+        if let Some(mut node) = self.nodes.get_mut(n) {
             node.release();
         }
     }
@@ -157,6 +158,6 @@ impl NodeSequence for Quicklist {
             return None;
         };
         let n = self.index_of(position);
-        (self.nodes.get_mut(n)?).install(loaded.as_quicklist_mut()?.nodes.pop_front()?)
+        (self.nodes.get_mut(n)?).install(loaded.as_quicklist_mut()?.nodes.remove(0)?)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::vec_deque;
 
+use holdfast_base_memory::request::checkpoint;
+
 use super::{ListEnd, ListNode};
 use crate::encoding::listpack::dense::DenseIter;
 use crate::encoding::listpack::{self, Item, Needle};
@@ -64,6 +66,7 @@ impl<'a> QuicklistIter<'a> {
     }
 
     fn next_node(&mut self) -> Option<&'a ListNode> {
+        checkpoint();
         match self.end {
             ListEnd::Front => self.nodes.next(),
             ListEnd::Back => self.nodes.next_back(),

@@ -9,7 +9,9 @@ use super::{ListEnd, Quicklist};
 use crate::cold::{CoolNode, NodeRecord, RECORD_BYTES, unexpected_cold_node};
 use crate::encoding::listpack::dense::DensePack;
 use crate::encoding::listpack::{Item, Listpack, Position};
+use crate::encoding::measured::Part;
 use crate::encoding::relocate::Relocator;
+use crate::encoding::size_class::round_up;
 use crate::types::list::List;
 use crate::value::ValueRef;
 
@@ -296,17 +298,6 @@ impl ListNode {
         }
     }
 
-    /// Returns the heap usage in bytes. A dense node uses less than its size as a listpack.
-    pub(super) fn memory_usage(&self) -> usize {
-        if self.is_cold() {
-            return RECORD_BYTES;
-        }
-        if let ListNodeContent::Dense(pack) = self.content() {
-            return pack.memory_usage();
-        }
-        self.bytes()
-    }
-
     pub(super) fn at(&self, entry: usize) -> Option<Item<'_>> {
         match self.content() {
             ListNodeContent::Packed(pack) => pack.get(entry as i64),
@@ -538,4 +529,18 @@ pub fn remove_equal(pack: &mut Listpack, end: ListEnd, value: &[u8], most: usize
     };
     pack.remove_many(&hits[kept..]);
     hits.len() - kept
+}
+
+impl Part for ListNode {
+    #[inline]
+    fn memory_usage(&self) -> usize {
+        if self.is_cold() {
+            return RECORD_BYTES;
+        }
+        match self.content() {
+            ListNodeContent::Packed(pack) | ListNodeContent::Reversed(pack) => round_up(pack.total_bytes()),
+            ListNodeContent::Dense(pack) => pack.memory_usage(),
+            ListNodeContent::Plain(element) => round_up(element.len()),
+        }
+    }
 }

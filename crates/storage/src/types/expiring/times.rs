@@ -113,7 +113,7 @@ impl ExpiryTimes {
 
     /// Returns the heap usage in bytes.
     pub(in crate::types) fn memory_usage(&self) -> usize {
-        self.by_time.memory_usage(0)
+        self.by_time.memory_usage()
     }
 
     /// Returns the number of allocations to free.

@@ -12,6 +12,7 @@ use crate::encoding::packed_table::{self, HashTable};
 use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::sample::select;
+use crate::encoding::size_class::round_up;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 use crate::types::expiring::Elements;
 
@@ -256,7 +257,7 @@ impl Elements for HashFields {
 
     fn memory_usage(&self) -> usize {
         match self.0.as_ref() {
-            OneOf2::A(pack) => pack.total_bytes(),
+            OneOf2::A(pack) => round_up(pack.total_bytes()),
             OneOf2::B(table) => size_of::<HashTable>() + table.heap_bytes(),
         }
     }

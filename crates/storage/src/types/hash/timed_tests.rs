@@ -163,12 +163,12 @@ fn hash_without_expiry_has_no_overhead() {
     let limits = HashLimits::default();
     let mut hash = Hash::new();
     hash.set(b"a", b"1", &limits);
-    let before = (hash.memory_usage(0), hash.encoding());
+    let before = (hash.memory_usage(), hash.encoding());
     hash.set_expiry_ms(b"a", Some(5_000));
     assert_eq!(hash.encoding(), "listpackex");
-    assert!(hash.memory_usage(0) > before.0 && hash.as_listpack().is_none());
+    assert!(hash.memory_usage() > before.0 && hash.as_listpack().is_none());
     hash.set_expiry_ms(b"a", None);
-    assert_eq!((hash.memory_usage(0), hash.encoding()), before);
+    assert_eq!((hash.memory_usage(), hash.encoding()), before);
     hash.set_expiry_ms(b"a", Some(5_000));
     hash.set(b"a", b"2", &limits);
     assert_eq!(hash.expiring_len(), 0);

@@ -158,9 +158,9 @@ fn a_million_short_elements_take_20_bytes_each() {
     for n in 0..1_000_000 {
         list.push_back(format!("element:{n:010}").as_bytes(), &DEFAULT);
     }
-    let bytes = list.memory_usage(0);
+    let bytes = list.memory_usage();
     assert!(bytes <= 19_700_000, "{bytes}");
-    assert!(list.memory_usage(5).abs_diff(bytes) < bytes / 50);
+    assert!(list.memory_usage().abs_diff(bytes) < bytes / 50);
     // A change in the middle affects only one node.
     let nodes = list.node_count();
     for k in 0..1000 {
@@ -356,7 +356,7 @@ fn manual_list_speed() {
     time("push_back", &mut || {
         (0..count).for_each(|_| list.push_back(b"element:0000000001", &DEFAULT))
     });
-    println!("{} bytes an element", list.memory_usage(0) as f64 / count as f64);
+    println!("{} bytes an element", list.memory_usage() as f64 / count as f64);
     time("get", &mut || {
         (0..count).for_each(|n| assert!(list.get((n * 7919 % count) as i64).is_some()))
     });

@@ -15,6 +15,7 @@ use crate::encoding::packed_table::{self, SetTable};
 use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::sample::select;
+use crate::encoding::size_class::round_up;
 use crate::encoding::tagged::{OneOf3, Tagged3};
 use crate::types::expiring::Elements;
 
@@ -342,8 +343,8 @@ impl Elements for SetMembers {
 
     fn memory_usage(&self) -> usize {
         match self.0.as_ref() {
-            OneOf3::A(ints) => ints.total_bytes(),
-            OneOf3::B(pack) => pack.total_bytes(),
+            OneOf3::A(ints) => round_up(ints.total_bytes()),
+            OneOf3::B(pack) => round_up(pack.total_bytes()),
             OneOf3::C(table) => size_of::<SetTable>() + table.heap_bytes(),
         }
     }

@@ -97,6 +97,7 @@ impl Stream {
         Self(Box::new(StreamData {
             entries_added: self.0.entries_added,
             groups: self.0.groups.clone(),
+            group_bytes: self.0.group_bytes,
             dedup: self.0.dedup.clone(),
             may_have_released: self.0.may_have_released,
             ..StreamData::default()
@@ -131,14 +132,14 @@ impl NodeSequence for Stream {
     fn attach(&mut self, position: NodePosition) -> Arc<NodeRecord> {
         let record = Arc::default();
         self.0.may_have_records = true;
-        if let Some(node) = self.0.nodes.get_mut(&id_at(position)) {
+        if let Some(mut node) = self.0.nodes.get_mut(&id_at(position)) {
             node.record = Some(Arc::clone(&record));
         }
         record
     }
 
     fn release(&mut self, position: NodePosition) {
-        if let Some(node) = self.0.nodes.get_mut(&id_at(position))
+        if let Some(mut node) = self.0.nodes.get_mut(&id_at(position))
             && node.record.as_ref().is_some_and(|record| record.is_written())
         {
             node.buffer = Default::default();
@@ -146,12 +147,13 @@ impl NodeSequence for Stream {
     }
 
     fn install(&mut self, position: NodePosition, loaded: Value) -> Option<()> {
-        let Value::Stream(mut loaded) = loaded else {
+        let Value::Stream(loaded) = loaded else {
             return None;
         };
-        let hot = loaded.0.nodes.remove(&id_at(position))?;
-        let node = (self.0.nodes.get_mut(&id_at(position))).filter(|node| node.counts() == hot.counts())?;
-        let record = std::mem::replace(node, hot).record;
+        let hot = loaded.0.nodes.get(&id_at(position))?.clone();
+        let mut node =
+            (self.0.nodes.get_mut(&id_at(position))).filter(|node| node.counts() == hot.counts())?;
+        let record = std::mem::replace(&mut *node, hot).record;
         node.record = record;
         Some(())
     }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::id::StreamId;
+use crate::encoding::measured::{Measured, Part};
 
 /// Retention limits for message ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,8 @@ impl DedupLimits {
 pub struct Dedup {
     limits: DedupLimits,
     producers: BTreeMap<Box<[u8]>, Producer>,
+    /// The heap usage of `producers`.
+    bytes: usize,
     /// Idle producers are removed when the number of producers reaches this value.
     sweep_at: usize,
     added: u64,
@@ -52,6 +55,16 @@ struct Producer {
     by_id: HashMap<Box<[u8]>, (i64, StreamId), foldhash::fast::RandomState>,
     /// Arrival time and id of each message, oldest first.
     order: VecDeque<(i64, Box<[u8]>)>,
+    /// The total length of the message ids.
+    id_bytes: usize,
+}
+
+impl Part for Producer {
+    fn memory_usage(&self) -> usize {
+        /// The entries of one message in `by_id` and `order`.
+        const MESSAGE_BYTES: usize = 80;
+        size_of::<Self>() + 2 * self.id_bytes + self.order.len() * MESSAGE_BYTES
+    }
 }
 
 impl Producer {
@@ -64,6 +77,7 @@ impl Producer {
     fn forget_oldest(&mut self) {
         if let Some((_, id)) = self.order.pop_front() {
             self.by_id.remove(&id);
+            self.id_bytes -= id.len();
         }
     }
 
@@ -75,7 +89,9 @@ impl Producer {
             .max(now_ms)
             .max(previous_ms);
         let is_new = self.by_id.insert(message.into(), (at_ms, id)).is_none();
-        if !is_new {
+        if is_new {
+            self.id_bytes += message.len();
+        } else {
             self.order.retain(|(_, other)| **other != *message);
         }
         self.order.push_back((at_ms, message.into()));
@@ -91,6 +107,7 @@ impl Dedup {
         Self {
             limits,
             producers: BTreeMap::new(),
+            bytes: 0,
             sweep_at: 0,
             added,
             duplicates,
@@ -134,10 +151,15 @@ impl Dedup {
     /// id is used as the message's arrival time. Returns `false` if the producer or a message id is a duplicate.
     pub fn restore_producer(&mut self, name: &[u8], messages: &[(Vec<u8>, StreamId)]) -> bool {
         let mut producer = Producer::default();
-        messages
+        let is_valid = messages
             .iter()
-            .all(|(message, id)| producer.push(message, *id, 0, self.limits.max_size))
-            && self.producers.insert(name.into(), producer).is_none()
+            .all(|(message, id)| producer.push(message, *id, 0, self.limits.max_size));
+        is_valid && self.add_producer(name, producer)
+    }
+
+    fn add_producer(&mut self, name: &[u8], producer: Producer) -> bool {
+        self.bytes += name.len() + producer.memory_usage();
+        self.producers.insert(name.into(), producer).is_none()
     }
 
     /// Restores the `added` and `duplicates` counters from an RDB.
@@ -172,6 +194,7 @@ impl Dedup {
         while let Some(first) = self.producers.first_entry()
             && first.get().order.back().is_none_or(|(at, _)| *at < before_ms)
         {
+            self.bytes -= first.key().len() + first.get().memory_usage();
             first.remove();
         }
     }
@@ -189,27 +212,25 @@ impl Dedup {
                 self.producers
                     .retain(|_, known| known.order.back().is_some_and(|(at, _)| *at >= before_ms));
                 self.sweep_at = 2 * self.producers.len();
+                self.bytes = self
+                    .producers
+                    .iter()
+                    .map(|(name, known)| name.len() + known.memory_usage())
+                    .sum();
             }
-            self.producers.insert(producer.into(), Producer::default());
+            self.add_producer(producer, Producer::default());
         }
         let Some(known) = self.producers.get_mut(producer) else {
             return;
         };
+        let mut known = Measured::new(known, &mut self.bytes);
         known.expire(before_ms);
         known.push(message, id, now_ms, self.limits.max_size);
         self.added = self.added.saturating_add(1);
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        let producers: usize = self
-            .producers
-            .iter()
-            .map(|(name, producer)| {
-                let ids: usize = producer.order.iter().map(|(_, id)| 2 * id.len() + 80).sum();
-                name.len() + size_of::<Producer>() + ids
-            })
-            .sum();
-        size_of::<Self>() + producers
+        size_of::<Self>() + self.bytes
     }
 
     pub(super) fn free_effort(&self) -> usize {

@@ -7,6 +7,7 @@ use std::ops::RangeBounds;
 
 use super::id::StreamId;
 use crate::encoding::block_map::BlockMap;
+use crate::encoding::measured::Part;
 
 /// A consumer's id within its group, stable for the consumer's lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -93,6 +94,8 @@ pub struct ConsumerGroup {
     pub entries_read: Option<u64>,
     pending: BlockMap<StreamId, PendingEntry, 256>,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
+    /// The total length of the consumers' names.
+    name_bytes: usize,
     consumers: Vec<Option<Consumer>>,
     /// Reusable slots of deleted consumers.
     free: Vec<ConsumerId>,
@@ -110,6 +113,7 @@ impl ConsumerGroup {
             entries_read,
             pending: BlockMap::default(),
             names: BTreeMap::new(),
+            name_bytes: 0,
             consumers: Vec::new(),
             free: Vec::new(),
             unowned: 0,
@@ -162,6 +166,7 @@ impl ConsumerGroup {
         });
         self.consumers[id.index()] = Some(consumer);
         self.names.insert(name.into(), id);
+        self.name_bytes += name.len();
         Some(id)
     }
 
@@ -169,6 +174,7 @@ impl ConsumerGroup {
     /// not exist.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
+        self.name_bytes -= name.len();
         let consumer = self.consumers[id.index()].take()?;
         for entry in consumer.pending.iter() {
             self.pending.remove(&entry);
@@ -303,24 +309,22 @@ impl ConsumerGroup {
 
     // ---- sizes ----
 
-    /// Estimates the heap usage in bytes, assuming that the B-tree of consumer names is two thirds full.
-    pub(super) fn memory_usage(&self) -> usize {
-        let pending = self.pending.memory_usage();
-        let consumers: usize = self
-            .consumers()
-            .map(|(_, consumer)| {
-                2 * consumer.name.len()
-                    + size_of::<(Box<[u8]>, ConsumerId)>() * 3 / 2
-                    + consumer.pending.0.memory_usage()
-            })
-            .sum();
-        let places = self.consumers.capacity() * size_of::<Option<Consumer>>()
-            + self.free.capacity() * size_of::<ConsumerId>();
-        pending + consumers + places
-    }
-
     /// Returns the approximate number of allocations to free.
     pub(super) fn free_effort(&self) -> usize {
         1 + 2 * self.pending.allocations() + 2 * self.names.len()
+    }
+}
+
+impl Part for ConsumerGroup {
+    /// Estimates the unused parts of the B-trees, and of the consumers' sets of ids.
+    fn memory_usage(&self) -> usize {
+        const GROUP_BYTES: usize = size_of::<ConsumerGroup>() + 512;
+        const CONSUMER_BYTES: usize = size_of::<Option<Consumer>>() + 256;
+        const OWNED_ID_BYTES: usize = size_of::<StreamId>() * 9 / 8;
+        let consumers = self.consumers.len() * CONSUMER_BYTES + 2 * self.name_bytes;
+        GROUP_BYTES
+            + consumers
+            + self.pending.memory_usage()
+            + (self.pending.len() - self.unowned) * OWNED_ID_BYTES
     }
 }

@@ -1,7 +1,10 @@
 //! Stream operations that affect the pending lists of consumer groups: deleting entries, and releasing them (XNACK).
 
+use std::sync::Arc;
+
 use super::Stream;
 use super::id::StreamId;
+use crate::encoding::measured::Measured;
 
 /// The policy for deleting an entry that is still pending in a consumer group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,10 +60,10 @@ impl Stream {
     /// Releases an entry, for XNACK. Afterwards the entry is in the group's pending list, but belongs to no consumer.
     /// Does nothing if `group` does not exist.
     pub fn release(&mut self, group: &[u8], id: StreamId, deliveries: u64) {
-        if let Some(group) = self.0.groups.get_mut(group) {
-            group.release(id, deliveries);
-            self.0.may_have_released = true;
-        }
+        let released = self
+            .group_mut(group)
+            .map(|mut group| group.release(id, deliveries));
+        self.0.may_have_released |= released.is_some();
     }
 
     /// Removes leftover state from idempotent XADD (IDMP) and from XNACK. A stream with such state can be saved only in
@@ -68,7 +71,7 @@ impl Stream {
     pub fn discard_unused_state(&mut self, now_ms: i64) {
         self.0.may_have_released = self.has_released_entries();
         if let Some(dedup) = &mut self.0.dedup {
-            dedup.remove_expired_producers(now_ms);
+            Arc::make_mut(dedup).remove_expired_producers(now_ms);
         }
     }
 
@@ -87,7 +90,8 @@ impl Stream {
     /// group.
     pub fn remove_from_all_pending(&mut self, id: StreamId, mut on_remove: impl FnMut(&[u8])) {
         for (name, group) in &mut self.0.groups {
-            if group.acknowledge(id) {
+            if group.pending(id).is_some() {
+                Measured::new(Arc::make_mut(group), &mut self.0.group_bytes).acknowledge(id);
                 on_remove(name);
             }
         }

@@ -190,11 +190,11 @@ fn trim_inside(
         Bound::MaxLen(max) => inner.len.saturating_sub(max),
         Bound::MinId(_) => u64::MAX,
     };
-    let Some(node) = inner.nodes.get_mut(&first) else {
+    let Some(mut node) = inner.nodes.get_mut(&first) else {
         return 0;
     };
     let mut marks = Vec::new();
-    for raw in node::StreamNodeIter::new(first, node).filter(|raw| !raw.deleted) {
+    for raw in node::StreamNodeIter::new(first, &node).filter(|raw| !raw.deleted) {
         let stays = match bound {
             Bound::MaxLen(_) => marks.len() as u64 >= surplus,
             Bound::MinId(id) => raw.entry.id >= id,

@@ -366,9 +366,9 @@ fn reported_memory_scales_with_size() {
             &limits,
         );
     }
-    let per_member = zset.memory_usage(5) / 20_000;
+    let per_member = zset.memory_usage() / 20_000;
     assert!((40..72).contains(&per_member), "{per_member} bytes");
     assert!(zset.free_effort() < 1000);
     zset.remove_range(10..20_000, |_, _| ());
-    assert!(zset.memory_usage(5) < 100_000, "{} bytes", zset.memory_usage(5));
+    assert!(zset.memory_usage() < 100_000, "{} bytes", zset.memory_usage());
 }

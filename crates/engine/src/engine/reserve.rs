@@ -1,0 +1,94 @@
+//! Derives the limits of everything that is not data from the reserve (ADR 0085). A directive that is set replaces its
+//! share, and enlarges the reserve as far as the process's limit allows.
+//!
+//! Must not know: how a limit is enforced.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::reserve::{self, Reserve, Share};
+
+use super::Engine;
+use crate::memory;
+use crate::throttle::Cause;
+
+/// The highest automatic value of `command-memory-limit`.
+const MAX_COMMAND_BYTES: u64 = 512 << 20;
+
+/// For this time after the process was large, the allocator keeps no unused pages.
+const SHORT_OF_PAGES_MS: i64 = 10_000;
+
+impl Engine {
+    /// Returns the reserve for the current configuration.
+    pub fn reserve(&self) -> Reserve {
+        Reserve {
+            process_limit: memory::process_limit(),
+            maxmemory: self.config.maxmemory(),
+        }
+    }
+
+    /// Returns a share of the reserve, in bytes.
+    pub fn share(&self, share: Share) -> u64 {
+        self.reserve().share(share).max(MIN_SHARE_BYTES)
+    }
+
+    /// Returns the most bytes of data that fit: the lowest of `maxmemory`, the cgroup's limit and the machine's memory.
+    pub fn memory_limit(&self) -> u64 {
+        match self.config.maxmemory() {
+            0 => memory::process_limit(),
+            bytes => bytes.min(memory::process_limit()),
+        }
+    }
+
+    /// Returns the effective value of `command-memory-limit`, in bytes. All commands together may take twice as much.
+    pub fn command_memory_limit(&self) -> usize {
+        match self.config.command_memory_limit() {
+            0 => (self.share(Share::Commands) / 2).min(MAX_COMMAND_BYTES) as usize,
+            bytes => bytes,
+        }
+    }
+
+    /// Returns the limit of the script cache, of the tracking table, and of the receipts, in bytes.
+    pub fn cache_budget(&self) -> usize {
+        (self.share(Share::Caches) / 3) as usize
+    }
+
+    /// Applies the limits that follow the configuration and the free memory.
+    pub fn update_budgets(&self) {
+        let config = &self.config;
+        self.client_memory
+            .set_limit(config.maxmemory_clients(), config.maxmemory());
+        let granted = [
+            self.client_memory.configured_limit() as u64,
+            (config.command_memory_limit() as u64).saturating_mul(2),
+            config.lua_memory_limit(),
+            config.search_total_memory_limit(),
+            config.snapshot_buffer_limit(),
+            config.repl_full_sync_buffer().saturating_mul(2),
+            config.repl_backlog_size() as u64,
+            self.configured_replica_limit().unwrap_or(0),
+        ];
+        self.reserve()
+            .apply(granted.into_iter().fold(0, u64::saturating_add));
+        self.client_memory
+            .set_automatic_limit(self.share(Share::Clients), reserve::room());
+        self.tracking.set_budget(self.cache_budget());
+    }
+
+    /// Keeps the process within its size. Call this on every tick. Returns `true` if only defragmentation can help.
+    pub fn defend_reserve(&self) -> bool {
+        // Writes wait only for memory that is certain to be freed.
+        let old_values = self.snapshot.lock().as_ref().map_or(0, |cut| cut.waiting_bytes());
+        let is_freeing = self.reclaim.pending_bytes() + old_values as u64 > MIN_SHARE_BYTES;
+        self.throttle
+            .set(Cause::Memory, is_freeing && reserve::room() == 0);
+        // Large values can leave more unused pages between two ticks than the reserve has room for.
+        let (now_ms, ceiling) = (self.steady_ms(), reserve::ceiling());
+        if memory::rss() > ceiling.saturating_sub(self.reserve().bytes() / 3) {
+            self.short_of_pages_until_ms
+                .store(now_ms + SHORT_OF_PAGES_MS, Ordering::Relaxed);
+        }
+        memory::keep_no_pages(now_ms < self.short_of_pages_until_ms.load(Ordering::Relaxed));
+        memory::rss() > ceiling
+    }
+}

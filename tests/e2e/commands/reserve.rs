@@ -1,0 +1,197 @@
+//! Sends requests that need more memory than a container has (ADR 0085). Each gets a reply or an error that names a
+//! limit, and no key goes.
+
+use anyhow::{Result, ensure};
+use holdfast_tests::client::Client;
+use holdfast_tests::large_commands::{Contained, Layout, Plan};
+
+/// Checks that a request is refused with an error that contains `limit`, and that the data and the servers are intact.
+fn assert_refused<A: AsRef<[u8]>>(servers: &Contained, words: &[A], limit: &str) -> Result<()> {
+    let reply = format!("{:.300}", format!("{:?}", servers.connect()?.call(words)));
+    ensure!(
+        reply.contains(limit),
+        "{}: {reply}",
+        words[0].as_ref().escape_ascii()
+    );
+    servers.assert_unharmed()
+}
+
+fn words(first: &str, repeated: &str, times: usize) -> Vec<String> {
+    let repeated = (0..times).map(|n| repeated.replace('#', &n.to_string()));
+    let line = format!("{first} {}", Vec::from_iter(repeated).join(" "));
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
+fn run(client: &mut Client, words: &[String]) -> Result<()> {
+    let reply = client.call(words)?;
+    ensure!(!reply.is_error(), "{reply:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn requests_that_exceed_a_container_are_refused() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    let mut client = servers.connect()?;
+    run(&mut client, &words("SETRANGE a 999999 x", "", 0))?;
+    run(&mut client, &words("RPUSH same", "a", 1000))?;
+    run(
+        &mut client,
+        &words("HSET h", &format!("f# {}", "x".repeat(1000)), 100),
+    )?;
+    for request in [
+        words("MGET", "a", 1000),
+        words("SORT same BY nosort", "GET *", 10),
+        words("HRANDFIELD h -300000 WITHVALUES", "", 0),
+        [
+            words("SORT same BY nosort", "GET *", 10),
+            words("STORE sorted", "", 0),
+        ]
+        .concat(),
+        words("COMMAND DOCS", "set", 500_000),
+        words("WATCH", "#", 700_000),
+        words("SUBSCRIBE", "#", 700_000),
+        words("BLPOP", "#", 700_000),
+        words("SETRANGE a 500000000 x", "", 0),
+        words("SETBIT b 4000000000 1", "", 0),
+    ] {
+        assert_refused(&servers, &request, "beside maxmemory")?;
+    }
+    let copies = "for i = 1, 1e6 do redis.call('SETRANGE', i, 0, string.rep('x', 1e5)) end";
+    assert_refused(&servers, &["EVAL", copies, "0"], "memory")?;
+
+    // Each queued command gets a copy of the fieldset.
+    run(
+        &mut client,
+        &words("HIMPORT PREPARE set", &format!("#{}", "f".repeat(1 << 20)), 8),
+    )?;
+    let mut queue = vec![words("MULTI", "", 0)];
+    queue.extend((0..100).map(|n| words(&format!("HIMPORT SET k{n} set"), "v", 8)));
+    let _refused_or_closed = client.pipeline(&queue);
+    drop(client);
+
+    let mut subscribers = (0..100).map(|_| servers.connect()).collect::<Result<Vec<_>>>()?;
+    for subscriber in &mut subscribers {
+        subscriber.command("SUBSCRIBE c")?;
+    }
+    servers.connect()?.call(&["PUBLISH", "c", &"x".repeat(4 << 20)])?;
+    servers.assert_unharmed()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn search_stays_within_a_container() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    let mut client = servers.connect()?;
+    run(
+        &mut client,
+        &words("FT.CREATE i ON JSON PREFIX 1 doc SCHEMA $.n NUMERIC", "", 0),
+    )?;
+    for n in 0..20 {
+        run(
+            &mut client,
+            &words(
+                &format!("JSON.SET doc{n} $"),
+                &format!("{{\"t\":\"{}\"}}", "x".repeat(1 << 20)),
+                1,
+            ),
+        )?;
+    }
+    assert_refused(
+        &servers,
+        &words("FT.SEARCH i * LIMIT 0 20 RETURN 90", "$.t AS t#", 30),
+        "memory-limit",
+    )?;
+
+    // These indexes are data, so they may evict. They must not end the process.
+    run(
+        &mut client,
+        &words(
+            "FT.CREATE wide ON JSON PREFIX 1 wide SCHEMA",
+            "$.t AS t# TEXT",
+            100,
+        ),
+    )?;
+    let text = Vec::from_iter((0..100).map(|word| format!("w#x{word}"))).join(",");
+    run(
+        &mut client,
+        &words("JSON.MSET", &format!("wide# $ {{\"t\":\"{text}\"}}"), 800),
+    )?;
+    servers.assert_alive()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn requests_over_shards_stay_within_their_containers() -> Result<()> {
+    let servers = Contained::start(Layout::Shards)?;
+    let mut client = servers.connect()?;
+    for key in ["a", "b"] {
+        run(&mut client, &words(&format!("SETRANGE {key} 999999 x"), "", 0))?;
+    }
+    assert_refused(&servers, &words("MGET a", "b", 300), "too large")?;
+    let mut read = words(
+        &format!("XREAD COUNT {} STREAMS", "0".repeat(150_000)),
+        "s#",
+        10_000,
+    );
+    read.extend(words("", "0", 10_000));
+    assert_refused(&servers, &read, "too large")?;
+
+    let script = "redis.call('GET', 'a') local t = {} for i = 1, 14 do t[i] = string.rep(i, 1e6) end return redis.call('STRLEN', 'b')";
+    let mut clients = Vec::new();
+    for _ in 0..30 {
+        clients.push(servers.connect()?);
+        clients
+            .last_mut()
+            .expect("just added")
+            .send(&["EVAL", script, "2", "a", "b"])?;
+    }
+    clients
+        .iter_mut()
+        .try_for_each(|client| client.receive().map(drop))?;
+    servers.assert_unharmed()
+}
+
+#[test]
+#[ignore = "slow; needs root"]
+fn large_commands_on_values_from_disk_stay_within_a_container() -> Result<()> {
+    let plan = Plan {
+        repetitions: 2_000,
+        value_bytes: 200_000,
+    };
+    let mut servers = Contained::start(Layout::Tier)?;
+    let faults = servers.run_templates(&[plan], "key:string")?.1;
+    ensure!(faults.is_empty(), "{faults:#?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn long_names_and_scripts_without_undo_stay_within_a_container() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    let (client, name) = (&mut servers.connect()?, "n".repeat(1 << 20));
+    run(client, &words("CONFIG SET appendonly yes", "", 0))?;
+    run(client, &words("XGROUP CREATE s g 0 MKSTREAM", "", 0))?;
+    client.pipeline(&vec![words("XADD s * f v", "", 0); 1000])?;
+    run(
+        client,
+        &words(&format!("XREADGROUP GROUP g {name} STREAMS s >"), "", 0),
+    )?;
+    run(client, &words(&format!("SADD {name}"), "#", 300_000))?;
+    run(client, &words(&format!("SPOP {name} 290000"), "", 0))?;
+    servers.assert_unharmed()?;
+    run(client, &words("CONFIG SET appendonly no", "", 0))?;
+    let script = "redis.call('SWAPDB', 3, 4) local s = string.rep('x', 5e4) for i = 1, 1e4 do redis.call('SET', i, s) end";
+    ensure!(client.call(&["EVAL", script, "0"])?.is_error());
+    servers.assert_alive()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn many_keys_over_shards_are_refused() -> Result<()> {
+    let servers = Contained::start(Layout::Shards)?;
+    for command in ["EXISTS", "SUNION", "MGET"] {
+        assert_refused(&servers, &words(command, "#", 700_000), "beside maxmemory")?;
+    }
+    Ok(())
+}

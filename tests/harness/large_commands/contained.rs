@@ -1,0 +1,160 @@
+//! Runs the large commands on servers in cgroups. Each command must get a reply, and must neither end a server nor
+//! evict a key while the data fits.
+
+use std::net::{SocketAddr, TcpStream};
+
+use anyhow::{Context, Result, ensure};
+
+use super::{Plan, lines, measure, products};
+use crate::ask;
+use crate::cgroup::Cgroup;
+use crate::client::Client;
+use crate::cluster::{Cluster, Setup};
+use crate::server::{Options, Role, Server};
+
+/// The memory of each container, in MiB.
+const CONTAINER_MB: u64 = 256;
+const DIRECTIVES: [(&str, &str); 3] = [
+    ("maxmemory", "100mb"),
+    ("maxmemory-policy", "allkeys-lru"),
+    ("search-default-dialect", "2"),
+];
+
+/// The servers that get the commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// One server.
+    Single,
+    /// One server, on which every value is on disk between commands.
+    Tier,
+    /// Two primaries, through the standalone port of the first.
+    Shards,
+}
+
+/// Servers with a `maxmemory` of 100 MiB, each in a cgroup of 256 MiB.
+pub struct Contained {
+    layout: Layout,
+    address: SocketAddr,
+    nodes: Vec<SocketAddr>,
+    _servers: (Option<Server>, Option<Cluster>),
+    /// Declared last, because a cgroup can be removed only after its processes have ended.
+    cgroups: Vec<Cgroup>,
+}
+
+impl Contained {
+    /// Starts the servers.
+    ///
+    /// # Errors
+    /// Fails without root, or if a server does not start.
+    pub fn start(layout: Layout) -> Result<Self> {
+        let cgroups = [Cgroup::new()?, Cgroup::new()?];
+        cgroups
+            .iter()
+            .try_for_each(|cgroup| cgroup.limit_memory(CONTAINER_MB << 20))?;
+        let (address, nodes, servers) = if layout == Layout::Shards {
+            let mut setup = DIRECTIVES
+                .iter()
+                .fold(Setup::standalone(2, 0), |setup, (name, value)| {
+                    setup.directive(name, value)
+                });
+            setup.wrappers = cgroups.iter().map(Cgroup::wrapper).collect();
+            let cluster = Cluster::start(setup)?;
+            (
+                cluster.standalone_address(0),
+                cluster.addresses(),
+                (None, Some(cluster)),
+            )
+        } else {
+            let tier = [("tier-dir", "tier"), ("cool-after-every-command", "yes")];
+            let directives = DIRECTIVES
+                .iter()
+                .chain(tier.iter().filter(|_| layout == Layout::Tier));
+            let options = directives.fold(Options::new().threads(2), |options, (name, value)| {
+                options.directive(name, value)
+            });
+            let server = Server::start(Role::Subject, &options.wrapper(&cgroups[0].wrapper()))?;
+            (server.address(), vec![server.address()], (Some(server), None))
+        };
+        Ok(Self {
+            layout,
+            address,
+            nodes,
+            _servers: servers,
+            cgroups: cgroups.into(),
+        })
+    }
+
+    /// Connects to the address that serves all keys.
+    ///
+    /// # Errors
+    /// Fails if the server has ended.
+    pub fn connect(&self) -> Result<Client> {
+        Client::connect(self.address)
+    }
+
+    /// Checks that all servers run.
+    ///
+    /// # Errors
+    /// Fails if one does not.
+    pub fn assert_alive(&self) -> Result<()> {
+        for cgroup in &self.cgroups {
+            ensure!(cgroup.oom_kills()? == 0, "the kernel has killed a server");
+        }
+        self.nodes
+            .iter()
+            .try_for_each(|node| ask::text(&mut Client::connect(*node)?, "PING").map(drop))
+    }
+
+    /// Checks that all servers run, and that none has evicted a key.
+    ///
+    /// # Errors
+    /// Fails otherwise.
+    pub fn assert_unharmed(&self) -> Result<()> {
+        self.assert_alive()?;
+        for node in &self.nodes {
+            let evicted = ask::number(&mut Client::connect(*node)?, "stats", "evicted_keys")?;
+            ensure!(evicted == 0, "{evicted} keys were evicted");
+        }
+        Ok(())
+    }
+
+    /// Runs the templates that contain `only`, with each of `plans`. Returns the number of commands, and their faults.
+    ///
+    /// # Errors
+    /// Fails if the servers cannot be started again after a fault.
+    pub fn run_templates(&mut self, plans: &[Plan], only: &str) -> Result<(usize, Vec<String>)> {
+        let (mut count, mut faults) = (0, Vec::new());
+        for line in lines::LINES
+            .iter()
+            .chain(products::LINES)
+            .filter(|line| line.contains(only))
+        {
+            for &plan in plans {
+                count += 1;
+                if let Err(error) = self.run(line, plan) {
+                    faults.push(format!("{line} with {plan:?}: {error:#}"));
+                    *self = Self::start(self.layout)?;
+                }
+            }
+        }
+        Ok((count, faults))
+    }
+
+    fn run(&self, line: &str, plan: Plan) -> Result<()> {
+        // Where a limit refuses the data, the command gets the largest data that fits.
+        let mut plan = plan;
+        let (request, _) = loop {
+            match measure::prepare(&mut self.connect()?, line, plan) {
+                Err(error)
+                    if plan.value_bytes > 1000 && error.to_string().contains("command-memory-limit") =>
+                {
+                    plan.value_bytes /= 2
+                }
+                prepared => break prepared.context("creating the data")?,
+            }
+        };
+        let answered = measure::exchange(&mut TcpStream::connect(self.address)?, &request);
+        self.assert_unharmed()?;
+        answered.map(drop)
+    }
+}
