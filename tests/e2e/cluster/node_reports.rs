@@ -99,10 +99,11 @@ fn a_shard_that_is_lost_for_good_can_be_forgotten() -> Result<()> {
     ensure!(refused.is_error(), "a primary that lives: {refused:?}");
     nodes.kill(0);
     nodes.kill(1);
-    wait_until("both are missed", || {
+    // If one of them was the leader, they are only suspected (`fail?`) until the next leader has missed them.
+    wait_until("both are considered dead", || {
         Ok(ids[..2]
             .iter()
-            .all(|id| shown(&nodes[2], id).is_ok_and(|line| line.contains(",fail"))))
+            .all(|id| shown(&nodes[2], id).is_ok_and(|line| line.contains(",fail "))))
     })?;
     // Send the command to every node, as redis-cli does.
     for id in &ids[..2] {
