@@ -159,7 +159,8 @@ fn a_client_that_stores_nothing_evicts_no_keys() -> Result<()> {
     ] {
         let mut client = server.connect()?;
         client.command(first)?;
-        for i in 0..100 {
+        // Together with the data, this exceeds `maxmemory`. A name counts 2.5 times, so 100 would exceed the clients' share.
+        for i in 0..80 {
             let text = format!("return {i} --{padding}");
             let mut words: Vec<&str> = command.split(' ').collect();
             match words.iter().position(|word| *word == "_") {
