@@ -88,11 +88,15 @@ fn replicate(of: Role, at: Role) -> Result<()> {
     under_load(&primary, &writers, || {
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
+        let mut client = primary.connect()?;
+        // FLUSHALL ends a snapshot of Redis. It would disconnect a replica that has loaded it before Redis has noticed its end.
+        wait_until("the primary considers the replica online", || {
+            Ok(client.text(&["INFO", "replication"])?.contains("state=online"))
+        })?;
         send(&primary)?;
         // A Redis 8.8 replica asks for a full sync if it loses its link while it runs FLUSHALL or FLUSHDB. It also does
         // so with a Redis primary. The flushes of `send` must therefore be complete before the first disconnect.
         catch_up(&replica, &primary)?;
-        let mut client = primary.connect()?;
         for synced in 1..=DISCONNECTS {
             let killed = client
                 .command("CLIENT KILL TYPE replica")?
