@@ -174,7 +174,7 @@ pub fn admit(
         Locked(_),  Exec(s, queue)               => checks::queue_not_held(s, w, queue);
         Locked(_),  ScriptCall(s, script)        => checks::call_not_held(s, script, w, entry, frame);
         Locked(_),  Blocked(b)                   => checks::waiter_not_held(w, b, frame);
-        // Check that the command overtakes no client that is blocked on several nodes.
+        // Check that the command overtakes no blocked client.
         Locked(_),  Client(s, _)                 => checks::not_promised(s, w, [(entry, *frame)]);
         Locked(_),  Exec(s, queue)               => checks::not_promised(s, w, queued(queue));
         Locked(_),  ScriptCall(s, script)        => checks::call_not_promised(s, script, w, entry, frame);

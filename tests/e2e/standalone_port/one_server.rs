@@ -171,6 +171,16 @@ fn the_oldest_waiter_is_served_first() -> Result<()> {
     wait_for_blocked(pusher, 2)?;
     expect_pipelined(pusher, &[("RPUSH a 1", ":"), ("RPUSH a 2", ":")])?;
     assert_eq!([next(first)?, next(second)?], [r#"*2 "a" "1""#, r#"*2 "a" "2""#]);
+    // The second client meets the hold of the first one, and so does the pop.
+    for _ in 0..100 {
+        is_queued(0)?;
+        first.send_raw(b"BLPOP b a 0\r\n")?;
+        is_queued(1)?;
+        second.send_raw(b"BLPOP a 0\r\n")?;
+        wait_for_blocked(pusher, 2)?;
+        expect_pipelined(pusher, &[("RPUSH a 1 2", ":2"), ("LPOP a", "(nil)")])?;
+        assert_eq!([next(first)?, next(second)?], [r#"*2 "a" "1""#, r#"*2 "a" "2""#]);
+    }
     Ok(())
 }
 
@@ -334,6 +344,8 @@ fn a_pop_without_a_timeout_outwaits_a_held_key() -> Result<()> {
         Ok(admin.command(&format!("CLIENT UNBLOCK {id}"))?.integer() == Some(1))
     })?;
     assert_eq!(next(client)?, "(nil array)");
+    // The list is not empty, so a pop that could never look at it must not say so.
+    expect(client, &[("BLPOP b a 0.01", "-TRYAGAIN")])?;
     client.send_raw(b"BLPOP b a 0\r\n")?;
     assert_eq!(client.receive_within(SILENCE)?, None);
     expect(paused, &[("CLIENT UNPAUSE", "+OK")])?;

@@ -16,7 +16,6 @@ use holdfast_resp::Proto;
 use super::{Blocked, Waiter};
 use crate::client::Client;
 use crate::transactions::tentative::{self, DataCommand};
-use crate::wait::WaitReason;
 use crate::worker::Worker;
 use crate::{execute, locking};
 
@@ -85,7 +84,8 @@ impl Probe {
     pub fn renew(&self, w: &mut Worker) {
         let state = self.0.probe.as_ref();
         if state.is_some_and(|state| state.has_reported.swap(false, Ordering::AcqRel)) {
-            self.serve_keys(w);
+            w.command.effects.ready.extend(self.0.own_keys());
+            execute::react(w);
         }
     }
 
@@ -93,14 +93,5 @@ impl Probe {
     pub fn remove(self, w: &mut Worker) {
         super::cancel(&w.engine, &self.0);
         self.renew(w);
-    }
-
-    fn serve_keys(&self, w: &mut Worker) {
-        let engine = w.engine_handle();
-        engine.blocking.promises.pass_on(self.0.own_keys(), || {
-            w.command.effects.ready.extend(self.0.own_keys());
-            execute::react(w);
-        });
-        engine.waits.wake(WaitReason::Release);
     }
 }

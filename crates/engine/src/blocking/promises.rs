@@ -1,7 +1,10 @@
-//! The keys whose next elements belong to a client that is blocked on several nodes.
+//! The keys whose next elements belong to a blocked client that cannot take them yet.
 //!
-//! Such a client takes its element with a transaction, a round trip after its [probe](super::probe) has reported. Commands
-//! that write wait meanwhile, because they could take or destroy that element. Pushes do not, so that a queue can fill.
+//! A client that is blocked on several nodes takes its element with a transaction, a round trip after its
+//! [probe](super::probe) has reported. Any other client may have to wait for a hold. Commands that write wait meanwhile,
+//! because they could take or destroy that element. Pushes do not, so that a queue can fill.
+//!
+//! Each time that a key's clients are served, its promise ends unless one of them still needs it.
 //!
 //! Must not know: how a command waits.
 
@@ -44,26 +47,42 @@ impl Promises {
 
     /// Promises a key, whose shard must be locked.
     pub(super) fn make(&self, key: &Key, steady_ms: i64) {
+        self.set(&mut self.keys.lock(), key, steady_ms + MAX_PROMISE_MS);
+    }
+
+    /// Like [`Self::make`], but an existing promise keeps its deadline.
+    pub(super) fn confirm(&self, key: &Key, steady_ms: i64) {
         let mut keys = self.keys.lock();
-        let promise = Promise {
-            number: self.next_number.fetch_add(1, Ordering::Relaxed),
-            until_ms: steady_ms + MAX_PROMISE_MS,
-        };
+        let until_ms = keys
+            .get(key)
+            .map_or(steady_ms + MAX_PROMISE_MS, |old| old.until_ms);
+        self.set(&mut keys, key, until_ms);
+    }
+
+    fn set(&self, keys: &mut HashMap<Key, Promise>, key: &Key, until_ms: i64) {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let promise = Promise { number, until_ms };
         keys.insert(key.clone(), promise);
         self.count.store(keys.len(), Ordering::Relaxed);
     }
 
-    /// Ends the promises of `ended` after calling `serve`, except those that it makes. No command gets in between.
-    pub(super) fn pass_on(&self, ended: impl Iterator<Item = Key>, serve: impl FnOnce()) {
-        let first_new = self.next_number.load(Ordering::Relaxed);
-        serve();
-        let mut keys = self.keys.lock();
-        for key in ended {
-            if keys.get(&key).is_some_and(|promise| promise.number < first_new) {
-                keys.remove(&key);
-            }
+    /// Returns the number of the key's promise, which changes whenever the promise is made or confirmed.
+    pub(super) fn number(&self, key: &Key) -> Option<u64> {
+        match self.exist() {
+            true => self.keys.lock().get(key).map(|promise| promise.number),
+            false => None,
         }
-        self.count.store(keys.len(), Ordering::Relaxed);
+    }
+
+    /// Ends the key's promise if it still has this number. Returns `true` if it did.
+    pub(super) fn end(&self, key: &Key, number: u64) -> bool {
+        let mut keys = self.keys.lock();
+        let is_over = keys.get(key).is_some_and(|promise| promise.number == number);
+        if is_over {
+            keys.remove(key);
+            self.count.store(keys.len(), Ordering::Relaxed);
+        }
+        is_over
     }
 
     /// Returns the longest time that a command must wait, in ms, if it may change what a promised key holds.

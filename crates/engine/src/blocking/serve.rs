@@ -35,6 +35,7 @@ use crate::execute::{self, Caller, Change, ChangeKind, Suspension, record};
 use crate::receipts::PendingReceipt;
 use crate::registry::Run;
 use crate::transactions::tentative::{self, DataCommand};
+use crate::wait::WaitReason;
 use crate::worker::{Issuer, Worker};
 
 /// The blocked clients to try next, in order of arrival. If several clients wait for the same condition, only the first
@@ -83,6 +84,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
     let shard = engine.keyspace.shard_of(key_slot(&key.1));
+    let promise = engine.blocking.promises.number(key);
     let mut turns = first_waiters(&engine.keyspace.lock_one(shard), key);
     while let Some((_, (place, waiter))) = turns.pop_first() {
         let mut locked = engine.keyspace.lock(&waiter.shards);
@@ -102,6 +104,9 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
         change.commit(w, &mut locked);
         drop(locked);
         ready.extend(w.command.effects.ready.drain(..));
+    }
+    if promise.is_some_and(|number| engine.blocking.promises.end(key, number)) {
+        engine.waits.wake(WaitReason::Release);
     }
     retry_ms
 }
@@ -171,6 +176,8 @@ fn serve(
                 engine.blocking.promises.make(key, w.steady_ms);
             }
             (probe.report)();
+        } else if waiter.entry.is(Flags::WRITE) {
+            engine.blocking.promises.confirm(key, w.steady_ms);
         }
         // Leave the elements for this probe's command, unless it only reads them.
         return match waiter.entry.is(Flags::WRITE) {
@@ -185,7 +192,11 @@ fn serve(
         waiter.entry,
         &frame,
     ) {
-        if denial.wait(&w.engine).is_some() {
+        if let Some(wait) = denial.wait(&w.engine) {
+            // The key is served again when the hold ends. A command that waits for the same hold could be faster.
+            if wait.reason == WaitReason::Hold && waiter.entry.is(Flags::WRITE) {
+                engine.blocking.promises.make(key, w.steady_ms);
+            }
             return ServeOutcome::StillBlocked(None);
         }
         if matches!(denial, Denial::Redirect(_)) && waiter.client.has_flag(flag::STANDALONE) {

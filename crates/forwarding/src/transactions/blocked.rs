@@ -65,7 +65,7 @@ pub(crate) async fn run_blocking(
             Err(stop @ Stop::TimedOut(_)) => {
                 // An ID such as `$` could be resolved only later, and the entries until then would be skipped.
                 let wait = wait_without_keys(&job).filter(|wait| wait.resolved.is_empty());
-                let wait = wait.ok_or(stop)?;
+                let Some(wait) = wait else { return Err(stop) };
                 let registration =
                     registration.get_or_insert_with(|| Registration::new(forwarding, job.caller.client));
                 if let Some(result) = registration.request.outcome(&job, &wait) {
@@ -76,7 +76,8 @@ pub(crate) async fn run_blocking(
                     return Err(Stop::Error("UNBLOCKED The client is gone".to_owned()));
                 }
                 if wait.timeout_ms.is_some_and(|ms| ms <= waited_ms) {
-                    return Ok(timed_out(&job, &wait));
+                    // Nil would say that the keys were empty, which only an earlier run can have seen.
+                    return job.is_resumed.then(|| timed_out(&job, &wait)).ok_or(stop);
                 }
                 job.commands[0].1.frame().into_iter().for_each(&report);
                 continue;
