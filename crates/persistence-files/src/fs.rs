@@ -17,6 +17,10 @@ pub use failing::{FailingFs, InjectedFault};
 pub use memory::{MemoryFs, Survives};
 pub use real::RealFs;
 
+/// A write that is lost in a crash can leave zeros at the end of a file. At most this many zero bytes are accepted as
+/// such a lost write.
+pub(crate) const MAX_ZERO_BYTES: u64 = 256 << 20;
+
 /// A file open for writing. `flush` passes the data to the OS. The data is then visible to other processes and survives
 /// a crash of this process.
 pub trait WriteFile: Write + Send + Debug {

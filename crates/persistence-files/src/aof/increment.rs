@@ -30,7 +30,7 @@ use std::path::Path;
 
 use holdfast_rdb::crc64::Crc64;
 
-use crate::fs::{Fs, SyncFile, WriteFile};
+use crate::fs::{Fs, MAX_ZERO_BYTES, SyncFile, WriteFile};
 
 /// Number of bytes preallocated at a time.
 const ROOM: u64 = 1 << 20;
@@ -51,9 +51,6 @@ const BLOCK: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
 /// Maximum length of the `#SUM:` line that precedes a group of commands, in bytes.
 const MAX_HEADER_BYTES: u64 = 64;
-/// A write that is lost in a crash can leave zeros at the end of a file. At most this many zero bytes are accepted as
-/// such a lost write.
-const MAX_ZERO_BYTES: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
     io::ErrorKind::QuotaExceeded,

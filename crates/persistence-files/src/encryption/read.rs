@@ -9,6 +9,7 @@ use super::{
     AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, DecryptError, KeyRing, LAST_BLOCK_FLAG, MAGIC,
     NONCE_PREFIX, SALT_BYTES, Segments, TAG, VERSION, is_encrypted,
 };
+use crate::fs::MAX_ZERO_BYTES;
 
 /// The accepted ways for a file to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +169,8 @@ impl<R: Read> DecryptReader<R> {
         let word = u32::from_le_bytes(word);
         let (last, len) = (word & LAST_BLOCK_FLAG != 0, (word & !LAST_BLOCK_FLAG) as usize);
         if !(TAG..=BLOCK + TAG).contains(&len) {
-            return Ok(Err(StickyError::Damaged));
+            // The zeros may have begun inside the length.
+            return Ok(Err(self.classify(len < TAG && !last, 0)?));
         }
         self.block.resize(len, 0);
         let got = read_up_to(&mut self.file, &mut self.block)?;
@@ -179,12 +181,42 @@ impl<R: Read> DecryptReader<R> {
                 StickyError::Truncated
             }));
         }
+        let zeros = self
+            .block
+            .iter()
+            .rev()
+            .take(TAG)
+            .take_while(|byte| **byte == 0)
+            .count();
         if !self.decrypt(last) {
-            return Ok(Err(StickyError::Damaged));
+            return Ok(Err(self.classify(zeros > 0, zeros)?));
         }
         self.number = self.number.wrapping_add(1);
         self.at += (word_len() + len) as u64;
         Ok(Ok(true))
+    }
+
+    /// Returns the error for an invalid block. A log counts as truncated there if the block `is_zeroed` at its end, and
+    /// only zeros follow. A power loss leaves them if the file's length was on disk before its bytes.
+    ///
+    /// `zeros` is the number of them in the block. Fewer than a tag has could be chance.
+    fn classify(&mut self, is_zeroed: bool, zeros: usize) -> io::Result<StickyError> {
+        if !is_zeroed || self.end == AllowedEnd::Marked {
+            return Ok(StickyError::Damaged);
+        }
+        let mut zeros = zeros as u64;
+        self.block.resize(BLOCK, 0);
+        while zeros <= MAX_ZERO_BYTES {
+            let got = read_up_to(&mut self.file, &mut self.block)?;
+            if got == 0 && zeros >= TAG as u64 {
+                return Ok(StickyError::Truncated);
+            }
+            if got == 0 || self.block[..got].iter().any(|byte| *byte != 0) {
+                break;
+            }
+            zeros += got as u64;
+        }
+        Ok(StickyError::Damaged)
     }
 
     /// Distinguishes a truncated block from a complete block that has one corrupt byte in its length field. Returns

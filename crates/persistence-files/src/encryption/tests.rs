@@ -92,6 +92,27 @@ fn every_modified_byte_is_detected() {
 }
 
 #[test]
+fn a_log_that_ends_with_zeros_is_truncated_and_not_damaged() {
+    let keys = ring(ONE);
+    let file = encrypt(&keys, &[b"first".to_vec(), vec![1; 300]]);
+    // Each block has a length of 4 bytes and a tag of 16. The last one is empty.
+    let (start, end) = (file.len() - 20 - 320, file.len() - 20);
+    for kept in start..end {
+        let mut torn = [&file[..kept], &vec![0; 2 * BLOCK]].concat();
+        let result = decrypt(&keys, &torn, AllowedEnd::AnyBlock);
+        assert!(
+            matches!(result, Err(DecryptError::Truncated { at }) if at == start as u64),
+            "{kept}: {result:?}"
+        );
+        let result = decrypt(&keys, &torn, AllowedEnd::Marked);
+        assert!(matches!(result, Err(DecryptError::Damaged { .. })), "{kept}");
+        torn.push(1);
+        let result = decrypt(&keys, &torn, AllowedEnd::AnyBlock);
+        assert!(matches!(result, Err(DecryptError::Damaged { .. })), "{kept}");
+    }
+}
+
+#[test]
 fn detects_truncation_and_trailing_data() {
     let keys = ring(ONE);
     let file = encrypt(&keys, &[b"first".to_vec(), b"second".to_vec()]);
