@@ -4,8 +4,9 @@
 use anyhow::Result;
 use holdfast_tests::ask;
 use holdfast_tests::cluster::{Cluster, Setup};
+use holdfast_tests::wait::wait_until;
 
-use super::{expect, own_port};
+use super::{expect, own_port, wait_for_blocked};
 
 // With three primaries, the keys `b`, `c` and `a` are on the first, second and third.
 
@@ -139,6 +140,68 @@ fn a_node_that_is_down_misses_a_setting() -> Result<()> {
             &mut own_port(&cluster, node)?,
             &[("CONFIG GET maxmemory-samples", &reply)],
         )?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_forwarded_transaction_learns_of_a_full_memory_at_exec() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(1, 1))?;
+    let (client, owner) = (&mut cluster.connect_standalone(1)?, &mut own_port(&cluster, 0)?);
+    expect(
+        owner,
+        &[
+            ("SETRANGE large 1000000 x", ":"),
+            ("CONFIG SET maxmemory 1", "+OK"),
+        ],
+    )?;
+    expect(
+        client,
+        &[("MULTI", "+OK"), ("SET a 1", "+QUEUED"), ("EXEC", "-EXECABORT")],
+    )
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_client_kill_cancels_a_forwarded_write_that_waits_for_a_pause() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(1, 1))?;
+    let (admin, owner) = (&mut cluster.connect_standalone(1)?, &mut own_port(&cluster, 0)?);
+    let (mut leaver, mut killed) = (cluster.connect_standalone(1)?, cluster.connect_standalone(1)?);
+    let id = killed.command("CLIENT ID")?.integer().unwrap_or(0);
+    expect(owner, &[("CLIENT PAUSE 600000 WRITE", "+OK")])?;
+    leaver.send(&["SET", "left", "1"])?;
+    killed.send(&["SET", "killed", "1"])?;
+    wait_for_blocked(owner, 2)?;
+    drop(leaver);
+    expect(admin, &[(&format!("CLIENT KILL ID {id}"), ":1")])?;
+    wait_for_blocked(owner, 1)?;
+    expect(owner, &[("CLIENT UNPAUSE", "+OK")])?;
+    wait_until("the write has run", || {
+        Ok(owner.command("EXISTS left")?.integer() == Some(1))
+    })?;
+    expect(owner, &[("EXISTS killed", ":0")])
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_denial_is_logged_where_it_happens() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(1, 1))?;
+    expect(
+        &mut cluster.connect_standalone(1)?,
+        &[
+            ("ACL SETUSER u on nopass ~* +eval", "+OK"),
+            ("AUTH u any", "+OK"),
+            ("GET a", "-NOPERM"),
+            ("EVAL redis.call('DEL','a') 0", "-"),
+        ],
+    )?;
+    for (node, command) in [(1, "get"), (0, "del")] {
+        let log = format!("{:?}", own_port(&cluster, node)?.command("ACL LOG")?);
+        assert!(
+            log.starts_with("*1 ") && log.contains(&format!("\"{command}\"")),
+            "{log}"
+        );
     }
     Ok(())
 }

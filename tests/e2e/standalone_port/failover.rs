@@ -153,6 +153,27 @@ fn a_planned_failover_closes_no_connection() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_planned_failover_keeps_a_subscriber_whose_messages_wait() -> Result<()> {
+    const MESSAGES: usize = 200;
+    let setup = Setup::standalone(1, 1).directive("client-output-buffer-limit", "pubsub 0 0 0");
+    let cluster = Cluster::start(setup)?;
+    let (subscriber, publisher) = (&mut own_port(&cluster, 0)?, &mut own_port(&cluster, 0)?);
+    expect(subscriber, &[("SUBSCRIBE news", "*3")])?;
+    // The messages exceed the buffers of the socket.
+    let message = "x".repeat(100_000);
+    for _ in 0..MESSAGES {
+        publisher.call(&["PUBLISH", "news", &message])?;
+    }
+    wait_until("the replica is the primary", || {
+        own_port(&cluster, 1)?.command("CLUSTER FAILOVER")?;
+        Ok(cluster.primaries() == [1])
+    })?;
+    (0..MESSAGES).try_for_each(|_| subscriber.receive().map(drop))?;
+    expect(subscriber, &[("PING", "*2")])
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_client_keeps_its_state() -> Result<()> {
     let mut cluster = Cluster::start(Setup::standalone(1, 2).directive("cluster-node-timeout", "60000"))?;
     // One of the two replicas is promoted, so both cases are covered.
