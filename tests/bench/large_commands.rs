@@ -27,6 +27,14 @@ pub struct Arguments {
     /// Run all templates in cgroups of 256 MiB: on one server, with a tier, and through the standalone port. Needs root.
     #[arg(long, conflicts_with = "products")]
     contained: bool,
+    /// The servers for `--contained`.
+    #[arg(
+        long,
+        requires = "contained",
+        value_delimiter = ',',
+        default_value = "single,tier,shards"
+    )]
+    layouts: Vec<Layout>,
 }
 
 /// Describes the measurements in `row` that exceed the limit.
@@ -77,13 +85,13 @@ fn check_products(only: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_contained(only: &str) -> anyhow::Result<()> {
+fn check_contained(layouts: &[Layout], only: &str) -> anyhow::Result<()> {
     let plans = [(1_000, 400_000), (50_000, 10_000)].map(|(repetitions, value_bytes)| Plan {
         repetitions,
         value_bytes,
     });
     let mut has_faults = false;
-    for layout in [Layout::Single, Layout::Tier, Layout::Shards] {
+    for &layout in layouts {
         // With a write to disk after each command, creating the data of the later plans would take hours.
         let plans = if layout == Layout::Tier {
             &plans[..1]
@@ -107,9 +115,10 @@ pub fn main(arguments: Arguments) -> anyhow::Result<()> {
         only,
         products,
         contained,
+        layouts,
     } = arguments;
     if contained {
-        return check_contained(&only.unwrap_or_default());
+        return check_contained(&layouts, &only.unwrap_or_default());
     }
     if products {
         return check_products(&only.unwrap_or_default());

@@ -21,7 +21,7 @@ const DIRECTIVES: [(&str, &str); 3] = [
 ];
 
 /// The servers that get the commands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Layout {
     /// One server.
     Single,
@@ -131,7 +131,9 @@ impl Contained {
         {
             for &plan in plans {
                 count += 1;
+                eprintln!("{count:4} {:>6} x {line:.90}", plan.repetitions);
                 if let Err(error) = self.run(line, plan) {
+                    eprintln!("     {error:#}");
                     faults.push(format!("{line} with {plan:?}: {error:#}"));
                     *self = Self::start(self.layout)?;
                 }

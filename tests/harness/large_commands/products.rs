@@ -234,9 +234,9 @@ pub(super) fn fill(client: &mut Client, line: &str, Plan { value_bytes, .. }: Pl
             "TS.CREATE key:series CHUNK_SIZE 48 DUPLICATE_POLICY LAST LABELS kind raw",
             &[],
         );
-        add("TS.CREATE destination", &[]);
+        add("TS.CREATE {key:series}sums", &[]);
         add(
-            "TS.CREATERULE key:series destination AGGREGATION twa 1000000000",
+            "TS.CREATERULE key:series {key:series}sums AGGREGATION twa 1000000000",
             &[],
         );
         let samples: String = (0..value_bytes / 100)
