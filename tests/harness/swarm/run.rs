@@ -91,6 +91,7 @@ pub fn run(scenario: &Scenario, output: &Path) -> Result<Report> {
     }
     let mut shared = Shared::new(scenario.features(), scenario.seed);
     shared.total_maxmemory = scenario.shape.shards * maxmemory(scenario, 0).unwrap_or_default() as usize;
+    shared.settings.clone_from(&scenario.settings);
     let shared = &shared;
     with_private_mounts(|| {
         std::thread::scope(|scope| {

@@ -79,6 +79,8 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) struct Shared {
     pub features: Features,
     pub seed: u64,
+    /// The scenario's directives, with their values.
+    pub settings: Vec<(String, String)>,
     /// A shorter [`PATIENCE`], which only a planted fault sets.
     pub short_patience: OnceLock<Duration>,
     /// The sum of `maxmemory` over the first primaries, in bytes.

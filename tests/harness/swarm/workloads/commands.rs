@@ -80,6 +80,12 @@ impl Commands {
         } else {
             "HELLO 2"
         })?;
+        // As in Redis, only the large encoding of a sorted set keeps the sign of a score of -0.
+        for (name, value) in &session.shared.settings {
+            if name.starts_with("zset-max-listpack-") {
+                plain.text(&["CONFIG", "SET", name, value])?;
+            }
+        }
         Ok(plain)
     }
 
