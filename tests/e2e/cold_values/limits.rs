@@ -5,8 +5,10 @@ use holdfast_tests::ask;
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
-use super::{MAXMEMORY, fill, tier, tiered, wait_until_within_maxmemory};
+use super::{MAXMEMORY, fill, tiered, wait_until_within_maxmemory};
 
 #[test]
 fn a_transaction_whose_read_fails_does_not_trim_the_list() -> Result<()> {
@@ -65,7 +67,8 @@ fn a_cache_with_a_full_disk_keeps_its_size() -> Result<()> {
     Ok(())
 }
 
-/// Creates `keys` hashes of 20 KB, rewrites the AOF, and then changes each hash `rounds` times.
+/// Creates `keys` hashes of 20 KB, rewrites the AOF, and then changes random hashes, each about `rounds` times. In a fixed
+/// order, whole segments would become garbage, and none would need cleaning.
 fn write_log(client: &mut Client, keys: usize, rounds: usize) -> Result<()> {
     let text = "the same words again ".repeat(1000);
     for key in 0..keys {
@@ -75,10 +78,10 @@ fn write_log(client: &mut Client, keys: usize, rounds: usize) -> Result<()> {
     wait_until("the rewrite ends", || {
         Ok(ask::persistence(client, "aof_rewrite_in_progress")? == "0")
     })?;
-    let commands = Vec::from_iter(
-        (0..keys).map(|key| Vec::from(["HINCRBY", &key.to_string(), "n", "1"].map(str::to_owned))),
-    );
-    for batch in commands.chunks(50).cycle().take(rounds * keys / 50) {
+    let mut rng = SmallRng::seed_from_u64(1);
+    let keys = (0..rounds * keys).map(|_| rng.random_range(0..keys).to_string());
+    let commands = Vec::from_iter(keys.map(|key| Vec::from(["HINCRBY", &key, "n", "1"].map(str::to_owned))));
+    for batch in commands.chunks(50) {
         ensure!(!client.pipeline(batch)?.iter().any(|reply| reply.is_error()));
     }
     Ok(())
@@ -97,9 +100,10 @@ fn a_replay_needs_no_more_disk_than_running_did() -> Result<()> {
     server.terminate()?;
     let server = Server::start(Role::Subject, &options)?;
     let mut client = server.connect()?;
-    ensure!(
-        tier(&mut client, "tier_cleaned_bytes")? > 0 || tier(&mut client, "tier_written_bytes")? > 64 << 20
-    );
+    // Without cleaning, the disk fills up, and the values stay in memory.
+    let peak = ask::number(&mut client, "memory", "used_memory_peak")?;
+    let used = ask::number(&mut client, "memory", "used_memory")?;
+    ensure!(peak < used + MAXMEMORY * 3 / 2, "{peak} at the peak, {used} now");
     let counted = ask::counted_bytes(&mut client)?;
     ensure!(
         counted < MAXMEMORY * 11 / 10 && ask::info(&mut client, "tier", "tier_status")? == "ok",

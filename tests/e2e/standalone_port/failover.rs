@@ -153,23 +153,41 @@ fn a_planned_failover_closes_no_connection() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
-fn a_planned_failover_keeps_a_subscriber_whose_messages_wait() -> Result<()> {
-    const MESSAGES: usize = 200;
-    let setup = Setup::standalone(1, 1).directive("client-output-buffer-limit", "pubsub 0 0 0");
+fn a_planned_failover_keeps_subscribers_whose_messages_wait() -> Result<()> {
+    let setup = Setup::standalone(1, 1)
+        .directive("cluster-node-timeout", "60000")
+        .directive("client-output-buffer-limit", "pubsub 0 0 0");
     let cluster = Cluster::start(setup)?;
-    let (subscriber, publisher) = (&mut own_port(&cluster, 0)?, &mut own_port(&cluster, 0)?);
-    expect(subscriber, &[("SUBSCRIBE news", "*3")])?;
-    // The messages exceed the buffers of the socket.
-    let message = "x".repeat(100_000);
-    for _ in 0..MESSAGES {
-        publisher.call(&["PUBLISH", "news", &message])?;
+    let mut subscribers = Vec::new();
+    for node in [0, 1].repeat(4) {
+        let mut subscriber = cluster.connect_standalone(node)?;
+        expect(&mut subscriber, &[("SUBSCRIBE news", "*3")])?;
+        subscribers.push(subscriber);
     }
-    wait_until("the replica is the primary", || {
-        own_port(&cluster, 1)?.command("CLUSTER FAILOVER")?;
-        Ok(cluster.primaries() == [1])
+    let (mut publisher, stop) = (own_port(&cluster, 1)?, &AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        // A replica publishes during the pause of a failover too.
+        let publishing = scope.spawn(move || {
+            while !stop.load(Ordering::Relaxed) {
+                publisher.command("PUBLISH news x")?;
+            }
+            anyhow::Ok(())
+        });
+        let result = [1, 0].repeat(3).into_iter().try_for_each(|node| {
+            wait_until("the node is the primary", || {
+                own_port(&cluster, node)?.command("CLUSTER FAILOVER")?;
+                Ok(cluster.primaries() == [node])
+            })?;
+            cluster.wait_until_healthy()
+        });
+        stop.store(true, Ordering::Relaxed);
+        publishing.join().expect("no panic").and(result)
     })?;
-    (0..MESSAGES).try_for_each(|_| subscriber.receive().map(drop))?;
-    expect(subscriber, &[("PING", "*2")])
+    for subscriber in &mut subscribers {
+        subscriber.send(&["PING"])?;
+        while !next(subscriber)?.contains("pong") {}
+    }
+    Ok(())
 }
 
 #[test]
