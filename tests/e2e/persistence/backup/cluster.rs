@@ -30,7 +30,9 @@ pub fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Clust
 }
 
 pub fn wait_for_reply(server: &Server, line: &str, part: &str) -> Result<()> {
-    wait_until(part, || Ok(reply(server, line)?.contains(part)))
+    // An integer must be the whole reply, because `:2` is also part of a redirect to port 20000.
+    let matches = |reply: String| reply == part || (!part.starts_with(':') && reply.contains(part));
+    wait_until(part, || reply(server, line).map(matches))
 }
 
 /// Fills a cluster from a single server's backup. Returns the digest of the data.
