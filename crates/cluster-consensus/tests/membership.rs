@@ -514,6 +514,30 @@ fn meet_returns_when_every_member_knows_the_new_node_as_alive() {
 }
 
 #[test]
+fn a_new_leader_forgets_that_a_node_was_dead_in_an_earlier_term() {
+    for seed in 1..=10 {
+        let mut world = formed(seed, 3);
+        let leader = world.leader().unwrap();
+        let (dead, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
+        world.kill(dead);
+        world
+            .until(30 * SECOND, "the node is missed", |world| {
+                !world.machines[survivor].down.is_empty()
+            })
+            .unwrap();
+        world.kill(leader);
+        world.run(5 * SECOND);
+        world.start(dead);
+        world.start(leader);
+        world.run(10 * SECOND);
+        assert!(
+            world.machines.iter().all(|machine| machine.down.is_empty()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn the_feature_level_rises_with_the_last_member_and_then_excludes_older_nodes() {
     let mut world = World::new(1);
     world.feature_level = 1;

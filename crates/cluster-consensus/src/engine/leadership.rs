@@ -531,8 +531,8 @@ impl Leadership {
         self.silent(raft_id, now) >= timing.replace_voter_ms
     }
 
-    /// Recomputes which nodes are dead and which replicas have data. Returns `true` if either list changed.
-    pub(crate) fn update_health(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> bool {
+    /// Recomputes which nodes are dead and which replicas have data. Raises `health` if either list changed.
+    pub(crate) fn update_health(&mut self, state: &ClusterState, now: u64, timing: &Timing) {
         self.suspects
             .retain(|raft_id| state.node_of_raft(*raft_id).is_some());
         let down: Vec<RaftId> = state
@@ -542,12 +542,10 @@ impl Leadership {
             .filter(|raft_id| self.presumed_dead(*raft_id, now, timing))
             .collect();
         let readable = self.readable(state);
-        let changed = down != self.down || readable != self.readable;
-        if changed {
+        if down != self.down || readable != self.readable {
             (self.down, self.readable) = (down, readable);
             self.health += 1;
         }
-        changed
     }
 
     /// Returns the replicas that hold their node group's data. A replica qualifies in any of these cases:

@@ -146,7 +146,9 @@ impl ConsensusEngine {
             return;
         };
         self.applied_by_all = leadership.applied_by_all(&self.state);
-        if leadership.update_health(&self.state, now, &self.timing) {
+        // A new leader's lists also replace those of the previous term if they are still empty.
+        leadership.update_health(&self.state, now, &self.timing);
+        if self.health != leadership.health {
             let nodes = |members: &[RaftId]| {
                 let nodes = members.iter().filter_map(|id| self.members.get(id).copied());
                 nodes.collect()
