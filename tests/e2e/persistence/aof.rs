@@ -726,3 +726,21 @@ fn replayed_commands_are_not_in_the_statistics() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_rewrite_that_ends_with_the_append_only_file_has_not_failed() -> Result<()> {
+    let dir = TempDir::new()?;
+    let server = start(Role::Subject, dir.path())?;
+    let mut client = server.connect()?;
+    for key in 0..100 {
+        client.command(&format!("SET {key} 1"))?;
+    }
+    for line in [
+        "CONFIG SET rdb-key-save-delay 1000000",
+        "BGREWRITEAOF",
+        "CONFIG SET appendonly no",
+    ] {
+        ensure!(!client.command(line)?.is_error(), "{line}");
+    }
+    rewritten(&mut client)
+}

@@ -198,6 +198,7 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .scheduled
         .store(false, Ordering::Relaxed);
     let began = Instant::now();
+    let was_on = persistence.aof.state() != AofState::Off;
     // `claim` must precede `cut` in this tuple, so that `claim` is dropped first. If the rewrite fails, dropping the
     // `cut` sender wakes the caller. The caller may then start another snapshot, and needs the claim to be free.
     crash::spawn_job(
@@ -218,6 +219,11 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
                     seconds = began.elapsed().as_secs_f64(),
                     "Background AOF rewrite finished successfully"
                 ),
+                // As in Redis, this is no failure that monitoring should report.
+                Err(_) if was_on && !persistence.engine.config.appendonly() => {
+                    tracing::info!("Background AOF rewrite cancelled, because appendonly was turned off");
+                    return;
+                }
                 Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
             }
             // If the AOF needs a new base file, clients cannot write until a rewrite succeeds. Retry sooner in that
