@@ -1,6 +1,6 @@
 //! Tests which member serves a shard after a failure: the rules under "Failover" in `docs/guide/cluster.md`.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Setup};
@@ -151,7 +151,7 @@ fn a_late_replica_is_not_promoted_while_the_in_sync_one_is_paused() -> Result<()
     late.server()?.signal(Signal::SIGCONT)?;
     ensure_election_waits(&[late, voter, other_voter])?;
     in_sync.server()?.signal(Signal::SIGCONT)?;
-    ensure_serves(in_sync, "second")?;
+    ensure_serves(in_sync, "second").with_context(|| nodes.logs())?;
     wait_for_field(in_sync, "cluster_lossy_failovers:0")
 }
 
