@@ -143,6 +143,8 @@ fn a_late_replica_is_not_promoted_while_the_in_sync_one_is_paused() -> Result<()
     set(primary, "k", "first")?;
     close_replica_links(primary)?;
     set(primary, "k", "second")?;
+    // The primary may have proposed to remove this replica too, while its link was closed. A later entry follows that one.
+    primary.text(&["ACL", "SETUSER", "later"])?;
     let only_member = format!("cluster_in_sync_ids:{}", in_sync.text(&["CLUSTER", "MYID"])?);
     wait_for_field(primary, &only_member)?;
     in_sync.server()?.signal(Signal::SIGSTOP)?;
