@@ -1,6 +1,6 @@
 //! Finds a script that another primary has cached. A client may send EVAL for one shard, and EVALSHA for the next.
 //!
-//! Must not know: requests, who waits for the script.
+//! Must not know: requests, or which client waits for the script.
 
 use std::sync::Arc;
 use std::time::Duration;

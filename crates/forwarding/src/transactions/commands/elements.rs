@@ -132,7 +132,7 @@ impl Attempt<'_> {
 }
 
 impl ElementRun {
-    /// Returns the effects on which these elements depend, unless there are so many that a copy of the value may be better.
+    /// Returns the effects on which these elements depend, or `None` if copying the value may cost less than replaying them.
     fn replay_for(&self, elements: &[&[u8]]) -> Option<Vec<Commands>> {
         let indexes = elements
             .iter()
