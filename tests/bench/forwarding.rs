@@ -22,7 +22,7 @@ const OWNERS: usize = 3;
 const KEYS: u64 = 1000;
 
 /// Compares the CPU time of an entry node plus three owners with that of twemproxy plus three servers of Redis 8.8. Also
-/// compares the standalone port with the cluster port, for a node's own keys.
+/// compares the standalone port with the cluster port, for a node's own keys, and three shards with one server.
 #[derive(Args)]
 pub struct Arguments {
     #[command(flatten)]
@@ -127,8 +127,57 @@ pub fn main(arguments: &Arguments) -> Result<()> {
             );
         }
     }
+    compare_with_one_server(scope, &threads, &proxied)?;
     let failed = number(&mut entry.connect()?, "cluster", "forwarded_requests_failed")?;
     ensure!(failed == 0, "{failed} requests failed");
+    Ok(())
+}
+
+/// Measures what an application loses when it moves from one server to three shards with a replica each.
+fn compare_with_one_server(scope: &Scope, threads: &str, proxied: &Target) -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(OWNERS, 1).directive("threads", threads))?;
+    let server = Server::start(Role::Subject, &Options::new().directive("threads", threads))?;
+    let sharded = Target {
+        port: cluster.standalone_address(0).port(),
+        pids: (0..cluster.count())
+            .map(|node| cluster.server(node).map(Server::pid))
+            .collect::<Result<_>>()?,
+    };
+    let single = Target {
+        port: server.address().port(),
+        pids: vec![server.pid()],
+    };
+    let (key, value) = ("key:__rand_int__", "0123456789abcdef");
+    let rows = [
+        ("SET", vec!["SET", key, value], 16, 100_000),
+        (
+            "MSET of 5",
+            [vec!["MSET"], [key, value].repeat(5)].concat(),
+            1,
+            15_000,
+        ),
+        ("GET", vec!["GET", key], 16, 400_000),
+        ("MGET of 10", [vec!["MGET"], vec![key; 10]].concat(), 1, 40_000),
+    ];
+    println!(
+        "\n| | pipeline | three shards | one server | ratio (range) | three shards | twemproxy | ratio (range) |"
+    );
+    println!("|---|--:|--:|--:|--:|--:|--:|--:|");
+    for (name, command, pipeline, commands) in rows {
+        if !is_selected(&scope.rows, &format!("{name}, one server")) {
+            continue;
+        }
+        let shape = Shape {
+            command: &command,
+            commands: scope.effort().scale(commands),
+            pipeline,
+            keys: 100 * KEYS,
+            clients: 50,
+        };
+        let with_single = compare([&sharded, &single], &shape, scope.rounds())?;
+        let with_proxy = compare([&sharded, proxied], &shape, scope.rounds())?;
+        println!("| {name} | {pipeline} | {with_single} | {with_proxy} |");
+    }
     Ok(())
 }
 

@@ -6,6 +6,7 @@ mod limits;
 mod many_shards;
 mod one_server;
 mod one_shard;
+mod reads;
 mod scripts;
 mod sentinel;
 mod several_clients;

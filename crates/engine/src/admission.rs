@@ -169,6 +169,9 @@ pub fn admit(
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
         Locked(_),  Blocked(b)                   => checks::waiter_restore(w, b);
+        // Check that the keys of an optimistic read have not changed.
+        Locked(l),  Client(s, _)                 => checks::unchanged(s, w, [(entry, *frame)], l);
+        Locked(l),  Exec(s, queue)               => checks::unchanged(s, w, queued(queue), l);
         // Check that no transaction over nodes holds the keys.
         Locked(_),  Client(s, _) | Script(s, _)  => checks::not_held(s, w, entry, frame);
         Locked(_),  Exec(s, queue)               => checks::queue_not_held(s, w, queue);

@@ -3,13 +3,14 @@
 //! ```text
 //! holds      the hold tables, and the check of a command against them     records    the records in the log
 //! protocol   the state machine of a primary, and its requests             tentative  runs commands and undoes them
-//! ticket     the place of a plain command in the queue for held keys
+//! ticket     the place of a plain command in the queue for held keys      read_point the check of an optimistic read
 //! ```
 //!
 //! Must not know: other nodes, how a request is split.
 
 pub(crate) mod holds;
 pub mod protocol;
+mod read_point;
 pub mod records;
 pub mod tentative;
 pub(crate) mod ticket;
@@ -23,6 +24,7 @@ use holdfast_cluster_transactions::{Holds, Mode, OpenRecords, TransactionId};
 use parking_lot::Mutex;
 
 pub use holds::{add_hold, hold_mode};
+pub use read_point::ReadPoint;
 pub use ticket::STILL_HELD;
 
 use crate::Engine;

@@ -168,6 +168,8 @@ pub struct ExecutionContext {
     pub is_only_effect: bool,
     /// The transaction over nodes whose holds stop neither them nor the blocked clients that they serve.
     pub holder: Option<TransactionId>,
+    /// `Some` for an optimistic read, which is refused if its keys have changed since that point (ADR 0087).
+    pub read_point: Option<crate::transactions::ReadPoint>,
 }
 
 impl RunningCommand {

@@ -3,6 +3,7 @@
 //! ```text
 //! intercept  runs a command here, or turns it into requests       queue      the unanswered requests, in order
 //! sending    sends requests to guests, and keeps guests current   receiving  handles what the guests send
+//! reads      finds and splits optimistic reads
 //! ```
 //!
 //! A command runs here only while the queue is empty. A request in the queue always runs in a guest, even if this node
@@ -12,6 +13,7 @@
 
 mod intercept;
 mod queue;
+mod reads;
 mod receiving;
 mod sending;
 

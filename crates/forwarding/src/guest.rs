@@ -23,10 +23,12 @@ use holdfast_engine::registry::{CommandEntry, Registry};
 use holdfast_engine::scripting::cache::{Sha, parse_sha};
 use holdfast_engine::session::relay::{Refusal, Relay, RelayProgress, RelayStatus};
 use holdfast_engine::session::{BlockedCommand, ChannelKind, Flow, Interruption, Plan, Session};
+use holdfast_engine::transactions::ReadPoint;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{acl, tracking};
 use holdfast_resp::{Frame, Reply, ReplyMark};
+use holdfast_storage::effects::Class;
 use tokio::time::Sleep;
 
 use crate::mux::{Channel, ChannelStream};
@@ -407,7 +409,10 @@ impl Guest {
         if !missing.is_empty() && self.script_search.is_none() && !local::view(w).has_one_owner() {
             return Ok(self.search_scripts(session, missing));
         }
-        self.run(session, plan, w)
+        match self.header.unchanged_since {
+            Some(stamp) => read_optimistically(session, plan, ReadPoint::from_numbers(stamp), w),
+            None => self.run(session, plan, w),
+        }
     }
 
     /// Makes the request wait until the other primaries have sent the scripts that they have.
@@ -580,6 +585,32 @@ impl Guest {
         w.reply.raw(&content);
         self.is_skipping = true;
     }
+}
+
+/// Runs a read if its keys have not changed since `point`. After any refusal, the entry node sends it in the usual way.
+fn read_optimistically(
+    session: &mut Session,
+    plan: &Plan<'_>,
+    point: ReadPoint,
+    w: &mut Worker,
+) -> Result<Interruption, Refused> {
+    // The entry node may discard the reply and repeat the read, which no client should see.
+    if w.engine.observe.monitors.any() || w.command.effects.event_mask & Class::KeyMiss as u16 != 0 {
+        return Err(Refused::Conflict);
+    }
+    session.asking = false;
+    let (start, errors) = (w.reply.len(), w.counters.errors);
+    let ran = w.with_context(
+        |context| context.read_point = Some(point),
+        |w| local::run(session, plan, w),
+    );
+    // The entry node may have to keep the whole reply.
+    let is_too_large = w.reply.len() >= start + wire::MIN_STREAMED_BYTES;
+    let may_report_lost_lease = w.counters.errors != errors && !local::is_serving(w);
+    if is_too_large || may_report_lost_lease {
+        return Err(Refused::Conflict);
+    }
+    ran.map_err(|_| Refused::Conflict)
 }
 
 fn fail(error: &str, w: &mut Worker) -> Result<Interruption, Refused> {

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{BusAddress, NodeId};
+use holdfast_engine::transactions::ReadPoint;
 use holdfast_engine::wait::WaitReason;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -150,7 +151,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
                 forwarding.announce_home();
             }
             tokio::select! {
-                ended = link.run(stream, || forwarding.engine.steady_ms(), |_, _| {}) => {
+                ended = link.run(stream, || forwarding.engine.steady_ms(), || None, |_, _| {}) => {
                     if let Err(error) = ended {
                         tracing::info!("The forwarding link to node {node} has ended: {error}");
                     }
@@ -239,7 +240,11 @@ fn run_inbound(forwarding: Arc<Forwarding>, mut stream: impl LinkStream + 'stati
             visit::OPENING => visit::accept(&forwarding, channel, lane),
             _ => guest::accept(&forwarding, channel, opening, era, lane),
         };
-        if let Err(error) = link.run(stream, || forwarding.engine.steady_ms(), accept).await {
+        let stamp = || Some(ReadPoint::now(&forwarding.engine).to_numbers());
+        if let Err(error) = link
+            .run(stream, || forwarding.engine.steady_ms(), stamp, accept)
+            .await
+        {
             tracing::debug!(%error, "a forwarding link has ended");
         }
         link.close();

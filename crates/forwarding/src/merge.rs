@@ -65,6 +65,26 @@ pub(crate) fn insert(positions: &[usize], mut parts: Vec<Vec<u8>>) -> Vec<u8> {
     for (position, reply) in positions.iter().zip(&inserted) {
         elements.insert(elements.len().min(*position), reply);
     }
+    array_of(&elements)
+}
+
+/// Combines arrays into one. Each of `positions` lists the indexes that the elements of one part get. Returns `None` if a
+/// part has the wrong form.
+pub(crate) fn interleave<'p>(
+    positions: &[Vec<usize>],
+    parts: impl Iterator<Item = &'p [u8]>,
+) -> Option<Vec<u8>> {
+    let mut all = vec![&[][..]; positions.iter().map(Vec::len).sum()];
+    for (part, positions) in parts.zip(positions) {
+        let own = elements(part).filter(|own| own.len() == positions.len())?;
+        for (element, at) in own.into_iter().zip(positions) {
+            all[*at] = element;
+        }
+    }
+    Some(array_of(&all))
+}
+
+fn array_of(elements: &[&[u8]]) -> Vec<u8> {
     let mut reply = Reply::default();
     reply.array(elements.len());
     elements.iter().for_each(|element| reply.raw(element));
@@ -75,9 +95,29 @@ pub(crate) fn insert(positions: &[usize], mut parts: Vec<Vec<u8>>) -> Vec<u8> {
 fn elements(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let (header, mut rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
     let count = usize::try_from(parse_i64(header.strip_prefix(b"*")?.trim_ascii_end())?).ok()?;
-    (0..count)
-        .map(|_| rest.split_off(..decode_value(rest).ok()??.1))
-        .collect()
+    (0..count).map(|_| rest.split_off(..value_bytes(rest)?)).collect()
+}
+
+/// Returns the size of the first value in `input`. Unlike decoding, this copies nothing and allows any depth.
+fn value_bytes(input: &[u8]) -> Option<usize> {
+    let (mut rest, mut missing) = (input, 1usize);
+    while missing > 0 {
+        let line = rest.split_off(..=rest.iter().position(|byte| *byte == b'\n')?)?;
+        // A null has the length -1.
+        let length = parse_i64(line[1..].trim_ascii_end()).and_then(|length| usize::try_from(length).ok());
+        let nested = match (line[0], length) {
+            (b'$' | b'=' | b'!', Some(bytes)) => {
+                rest = rest.get(bytes + 2..)?;
+                0
+            }
+            (b'*' | b'~' | b'>', Some(elements)) => elements,
+            (b'%', Some(pairs)) => 2 * pairs,
+            (b'|', Some(pairs)) => 2 * pairs + 1,
+            _ => 0,
+        };
+        missing = (missing - 1).checked_add(nested)?;
+    }
+    Some(input.len() - rest.len())
 }
 
 fn decode(part: &[u8]) -> Option<RespValue> {
@@ -224,5 +264,16 @@ mod tests {
             let merged = apply(merge, parts.iter().map(|part| part.as_bytes().to_vec()).collect());
             assert_eq!(String::from_utf8_lossy(&merged), expected, "{merge:?}");
         }
+    }
+
+    #[test]
+    fn arrays_with_elements_of_any_type_and_depth_are_interleaved() {
+        let deep = "*1\r\n".repeat(500) + "*-1\r\n";
+        let (map, text) = ("%1\r\n:5\r\n~1\r\n_\r\n", "$4\r\n*1\r\n\r\n");
+        let parts = [format!("*2\r\n{deep}$-1\r\n"), format!("*2\r\n{map}{text}")];
+        let combine = |positions: &[Vec<usize>]| interleave(positions, parts.iter().map(String::as_bytes));
+        let expected = format!("*4\r\n{map}{deep}{text}$-1\r\n");
+        assert_eq!(combine(&[vec![1, 3], vec![0, 2]]), Some(expected.into_bytes()));
+        assert_eq!(combine(&[vec![1], vec![0, 2]]), None);
     }
 }

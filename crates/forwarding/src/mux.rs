@@ -9,7 +9,8 @@
 //!
 //! A *notice* overtakes the data of its channel, and replaces a notice that has not been taken.
 //!
-//! Only one side opens channels. Both sides send their clock regularly, which also shows that they are alive.
+//! Only one side opens channels. Both sides send their clock regularly, which also shows that they are alive. The
+//! other side also ends each write with a *stamp*, which describes its state at that moment.
 //!
 //! Must not know: what the channels carry, how the connection was made.
 
@@ -53,6 +54,11 @@ const CLOSE: u8 = 4;
 const CLOCK: u8 = 5;
 /// The next part of a notice. An empty one ends it.
 const NOTICE: u8 = 6;
+/// The content is the sender's [`Stamp`].
+const STAMP: u8 = 7;
+
+/// Numbers that only their sender can interpret.
+pub(crate) type Stamp = [u64; 3];
 
 /// The state that a link's task shares with its channels.
 #[derive(Debug)]
@@ -68,6 +74,7 @@ struct LinkState {
     /// The tasks that wait for room in `output`.
     writers: Vec<Waker>,
     peer_clock: PeerClock,
+    peer_stamp: Stamp,
     is_closed: bool,
 }
 
@@ -147,10 +154,7 @@ impl LinkState {
         if self.is_closed {
             return;
         }
-        self.output.push(kind);
-        self.output.extend(id.to_le_bytes());
-        self.output.extend((content.len() as u32).to_le_bytes());
-        self.output.extend_from_slice(content);
+        write_frame(&mut self.output, kind, id, content);
         wake(&mut self.task);
     }
 
@@ -209,8 +213,9 @@ impl Link {
         self.0.lock().is_closed
     }
 
-    /// Sends and receives until the link is closed. `clock` returns this node's monotonic time in ms, and `accept`
-    /// receives each channel that the peer opens. The caller must [close](Self::close) the link afterwards.
+    /// Sends and receives until the link is closed. `clock` returns this node's monotonic time in ms, `stamp`
+    /// returns its stamp if it sends any, and `accept` receives each channel that the peer opens. The caller must
+    /// [close](Self::close) the link afterwards.
     ///
     /// # Errors
     /// Fails if the connection fails, or the peer is silent or violates the protocol.
@@ -218,6 +223,7 @@ impl Link {
         self: &Arc<Self>,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         clock: impl Fn() -> i64,
+        stamp: impl Fn() -> Option<Stamp>,
         mut accept: impl FnMut(Channel, &[u8]),
     ) -> io::Result<()> {
         let mut ticks = tokio::time::interval(CLOCK_INTERVAL);
@@ -254,7 +260,7 @@ impl Link {
                 output.shrink_to(MAX_KEPT_BUFFER_BYTES);
                 state.send(CLOCK, 0, &clock().to_le_bytes());
             }
-            self.poll_send(cx, &mut stream, &mut output, &mut sent)
+            self.poll_send(cx, &mut stream, &mut output, &mut sent, &stamp)
         })
         .await
     }
@@ -266,6 +272,7 @@ impl Link {
         stream: &mut (impl AsyncWrite + Unpin),
         output: &mut Vec<u8>,
         sent: &mut usize,
+        stamp: &impl Fn() -> Option<Stamp>,
     ) -> Poll<io::Result<()>> {
         loop {
             let mut state = self.0.lock();
@@ -275,7 +282,8 @@ impl Link {
             if state.output.len() > MAX_OUTPUT_BYTES {
                 return Poll::Ready(Err(io::Error::other("the peer does not read")));
             }
-            if *sent == output.len() {
+            let is_new_write = *sent == output.len();
+            if is_new_write {
                 output.clear();
                 *sent = 0;
                 std::mem::swap(output, &mut state.output);
@@ -286,6 +294,9 @@ impl Link {
             if output.is_empty() {
                 ready!(Pin::new(&mut *stream).poll_flush(cx))?;
                 return Poll::Pending;
+            }
+            if is_new_write && let Some(stamp) = stamp() {
+                write_frame(output, STAMP, 0, stamp.map(u64::to_le_bytes).as_flattened());
             }
             match ready!(Pin::new(&mut *stream).poll_write(cx, &output[*sent..]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -337,6 +348,10 @@ impl Link {
                         peer_ms: number()?,
                         local_ms: clock(),
                     }
+                }
+                (STAMP, _) => {
+                    let numbers: [_; 3] = content.as_chunks().0.try_into().map_err(|_| invalid())?;
+                    state.peer_stamp = numbers.map(u64::from_le_bytes);
                 }
                 (DATA, Some(channel)) if channel.input.len() + len <= WINDOW_BYTES => {
                     channel.input.extend_from_slice(content);
@@ -473,6 +488,11 @@ impl Channel {
         self.link.0.lock().peer_clock
     }
 
+    /// Returns the last stamp that has arrived, or zeros.
+    pub(crate) fn peer_stamp(&self) -> Stamp {
+        self.link.0.lock().peer_stamp
+    }
+
     pub(crate) fn link(&self) -> &Link {
         &self.link
     }
@@ -512,6 +532,13 @@ impl AsyncWrite for ChannelStream {
     }
 }
 
+fn write_frame(out: &mut Vec<u8>, kind: u8, id: u32, content: &[u8]) {
+    out.push(kind);
+    out.extend(id.to_le_bytes());
+    out.extend((content.len() as u32).to_le_bytes());
+    out.extend_from_slice(content);
+}
+
 fn wake(task: &mut Option<Waker>) {
     if let Some(task) = task.take() {
         task.wake();
@@ -531,10 +558,10 @@ mod tests {
         let (opener, acceptor) = (Link::new(PeerClock::default()), Link::new(PeerClock::default()));
         let (accepted, channels) = mpsc::unbounded_channel();
         let link = Arc::clone(&opener);
-        tokio::spawn(async move { link.run(near, || 0, |_, _| {}).await });
+        tokio::spawn(async move { link.run(near, || 0, || None, |_, _| {}).await });
         tokio::spawn(async move {
             let accept = |channel, _: &[u8]| drop(accepted.send(ChannelStream(Arc::new(channel))));
-            let _ended = acceptor.run(far, || 0, accept).await;
+            let _ended = acceptor.run(far, || 0, || None, accept).await;
             acceptor.close();
         });
         (opener, channels)

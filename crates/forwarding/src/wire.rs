@@ -13,12 +13,16 @@
 use holdfast_resp::{Frame, encode_command};
 use serde::{Deserialize, Serialize};
 
+use crate::mux::Stamp;
 use crate::profile::Profile;
 use crate::transactions::messages::Key;
 
 /// The reason with which a guest closes its channel if its client must be disconnected too, as after CLIENT KILL. An
 /// error reply may follow it. Without a reason, the entry node opens a new guest.
 pub(crate) const DISCONNECT: &[u8] = b"disconnect";
+
+/// A reply of at least this many bytes is passed on in pieces. The connection must then close if the guest is lost.
+pub(crate) const MIN_STREAMED_BYTES: usize = 1 << 20;
 
 /// The error for a request that may have run on a node that was then lost.
 pub(crate) const UNKNOWN_OUTCOME: &str =
@@ -79,6 +83,8 @@ pub(crate) struct RequestHeader {
     pub blocked_ms: u64,
     /// True if the entry node has handled the guest's last refusal. Until then, the guest skips all requests.
     pub resumes: bool,
+    /// `Some` for an optimistic read. Its keys must be unchanged since the owner sent this stamp (ADR 0087).
+    pub unchanged_since: Option<Stamp>,
     pub options: RequestOptions,
 }
 
@@ -110,6 +116,8 @@ pub(crate) enum Refused {
     Migrated(String),
     /// Like `NotOwner`, but the node only lacks a script.
     NoScript,
+    /// The request cannot be answered as an optimistic read, usually because a key has changed.
+    Conflict,
 }
 
 /// The report that a request is blocked. A guest repeats it regularly.

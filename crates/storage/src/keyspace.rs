@@ -14,6 +14,7 @@ mod hashed;
 mod hidden;
 mod locks;
 mod shard;
+mod versions;
 mod waiting;
 
 use std::hash::{BuildHasher, Hasher};
@@ -31,6 +32,7 @@ use locks::Remainder;
 pub use locks::{Locked, ShardSet};
 use parking_lot::Mutex;
 pub use shard::{Db, PreImageObserver, Shard, WatchFlag};
+pub use versions::next_version;
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
 use crate::cold::ColdStore;

@@ -535,6 +535,22 @@ pub(super) fn recheck_slot(
     Ok(())
 }
 
+/// Leaves an optimistic read to the relay, like a request over several nodes, unless its keys are unchanged.
+#[inline(always)]
+pub(super) fn unchanged<'f>(
+    session: &Session,
+    w: &mut Worker,
+    commands: impl IntoIterator<Item = (&'static CommandEntry, Frame<'f>)>,
+    locked: &Locked<'_>,
+) -> Checked {
+    if let Some(point) = w.command.context().read_point
+        && !point.is_current_for(w, session.db, commands, locked)
+    {
+        return Err(Denial::Redirect(Redirect::CrossSlot));
+    }
+    Ok(())
+}
+
 /// Delays a command or a script while its keys are held.
 #[inline(always)]
 pub(super) fn not_held(

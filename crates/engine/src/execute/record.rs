@@ -38,6 +38,12 @@ pub struct CommandEnd<'a> {
     pub failed: bool,
 }
 
+/// Excludes the time so far from the next command's duration.
+#[inline]
+pub fn restart_timer(w: &mut Worker) {
+    w.meter.skip();
+}
+
 /// Excludes the time spent waiting for locks from the command's duration. After a long wait, also refreshes the
 /// worker's cached time. Call this right after acquiring the locks.
 #[inline]

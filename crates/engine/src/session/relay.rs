@@ -84,7 +84,7 @@ pub enum Refusal {
     NotOwner,
     /// This slot is migrating, and the keys belong on the target.
     Migrated(u16),
-    /// The request needs a transaction over nodes.
+    /// The request needs a transaction over nodes, or is an optimistic read whose keys may have changed.
     Spans,
 }
 

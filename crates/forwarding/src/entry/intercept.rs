@@ -24,7 +24,8 @@ use holdfast_engine::worker::Worker;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::slot::key_slot;
 
-use super::queue::{Combine, Destination, Part, Request};
+use super::queue::{Combine, Destination, Optimism, Part, Request};
+use super::reads::{self, OptimisticRead};
 use super::{Entry, Listening, Pace};
 
 use crate::placement::{self, HOME_SLOT, Placement};
@@ -151,6 +152,12 @@ impl Entry {
             }
             Some(_) | None => Vec::new(),
         };
+        // An optimistic read would wait for the other requests of an unordered pipeline.
+        let is_unordered = !self.queue.is_empty() && may_overlap(session, entry);
+        let read = match is_admitted && slot.is_ok() && queries.is_empty() && !is_unordered {
+            true => reads::plan(session, entry, plan.frame, local::view(w)),
+            false => None,
+        };
         let request = slot
             .ok()
             .filter(|_| is_admitted)
@@ -160,10 +167,15 @@ impl Entry {
         if let Some(mut request) = request {
             (request.is_muted, request.options.caching) = (is_muted, caching);
             request.is_tracked = session.tracks;
-            match is_watch {
-                true => self.push_watch(session, plan.frame, request),
-                false if !queries.is_empty() => self.push_with_queries(request, queries),
-                false => self.push(Placement::of(entry, plan.frame), request, local::view(w)),
+            match read {
+                Some(OptimisticRead::Split(parts, combine)) => self.queue.push_split(request, parts, combine),
+                Some(OptimisticRead::Whole) => {
+                    request.optimism = Optimism::Possible;
+                    self.queue.push(request);
+                }
+                None if is_watch => self.push_watch(session, plan.frame, request),
+                None if !queries.is_empty() => self.push_with_queries(request, queries),
+                None => self.push(Placement::of(entry, plan.frame), request, local::view(w)),
             }
         }
         self.follow_unwatch(session);
@@ -196,9 +208,13 @@ impl Entry {
         let is_watch = !entry.is(Flags::RUNS_QUEUE) && !view.has_one_owner();
         let needs_watcher =
             entry.spec.group == CommandGroup::Transactions && (is_watch || !self.watched.is_empty());
-        let would_overlap = !self.queue.is_empty() && may_overlap(session, entry);
+        let would_overlap = || {
+            (!self.queue.is_empty() && may_overlap(session, entry))
+                || (self.queue.ends_with_optimistic_read()
+                    && reads::is_candidate(session, entry, frame, view))
+        };
         // Admission checks the lease only for commands with keys.
-        is_mine && !needs_watcher && !would_overlap && (!entry.spec.keys.is_empty() || local::is_serving(w))
+        is_mine && !needs_watcher && !would_overlap() && (!entry.spec.keys.is_empty() || local::is_serving(w))
     }
 
     /// Runs a command that does not depend on the requests in the queue.

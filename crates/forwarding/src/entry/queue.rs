@@ -33,6 +33,8 @@ pub(super) struct Queue {
     pub writes_end: u64,
     /// The view's index while all requests in flight may overlap and were sent under that view.
     pub overlap_index: Option<u64>,
+    /// True if the requests in flight are optimistic reads. Those never travel together with other requests.
+    pub is_optimistic: bool,
     /// The replies so far to a command that runs on several nodes.
     parts: Vec<Vec<u8>>,
     bytes: usize,
@@ -46,8 +48,11 @@ pub(super) struct Request {
     pub destination: Destination,
     pub options: RequestOptions,
     pub stage: Stage,
+    pub optimism: Optimism,
     pub may_write: bool,
     pub is_repeatable: bool,
+    /// True for a part of a [split](Stage::Split) read.
+    pub is_part_of_read: bool,
     /// True if the request need not wait for requests on other guests.
     pub may_overlap: bool,
     /// True if CLIENT REPLY has turned the reply off.
@@ -70,7 +75,22 @@ pub(super) enum Stage {
     #[default]
     Unsent,
     Sent(GuestId),
+    /// The requests before this one are its parts. It is sent only if one of them fails.
+    Split,
     Answered,
+}
+
+/// Whether a request is an optimistic read (ADR 0087).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Optimism {
+    #[default]
+    Off,
+    /// The request has not been sent, and may become one.
+    Possible,
+    /// The request has been sent as one.
+    Sent,
+    /// Like `Sent`, but an earlier read must run again. The reply would then be out of order, so it is discarded.
+    Outdated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +120,8 @@ pub(super) struct RareState {
     pub scripts: Vec<Box<[u8]>>,
     /// `Some` if the request is one of several for a command.
     pub part: Option<Part>,
+    /// `Some` if the request has been [split](Stage::Split).
+    pub split: Option<Combine>,
 }
 
 #[derive(Debug)]
@@ -117,6 +139,8 @@ pub(super) enum Combine {
     Merge(Merge),
     /// See [`merge::insert`].
     Insert(Vec<usize>),
+    /// See [`merge::interleave`].
+    Interleave(Vec<Vec<usize>>),
 }
 
 /// The numbers of the requests that one guest has not answered, oldest first.
@@ -133,6 +157,17 @@ impl Default for Destination {
     }
 }
 
+impl Combine {
+    fn apply(self, parts: Vec<Vec<u8>>) -> Vec<u8> {
+        match self {
+            Self::Merge(merge) => merge::apply(merge, parts),
+            Self::Insert(positions) => merge::insert(&positions, parts),
+            Self::Interleave(positions) => merge::interleave(&positions, parts.iter().map(Vec::as_slice))
+                .unwrap_or_else(|| b"-ERR A node has sent an invalid reply\r\n".to_vec()),
+        }
+    }
+}
+
 impl Request {
     pub(super) fn rare(&mut self) -> &mut RareState {
         self.rare.get_or_insert_default()
@@ -145,7 +180,9 @@ impl Request {
     /// Returns `true` if the client gets the reply as it is, and this node need not see all of it.
     pub(super) fn passes_reply_on(&self) -> bool {
         let rare = self.rare.as_ref();
-        !self.is_muted && rare.is_none_or(|rare| rare.part.is_none() && rare.settings.is_empty())
+        !self.is_muted
+            && self.optimism != Optimism::Outdated
+            && rare.is_none_or(|rare| rare.part.is_none() && rare.settings.is_empty())
     }
 
     fn bytes(&self) -> usize {
@@ -195,6 +232,17 @@ impl Queue {
         self.requests.front()
     }
 
+    /// Returns the requests from the one with `number` on.
+    pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = &Request> {
+        self.requests.range((number - self.first) as usize..)
+    }
+
+    /// Returns `true` if the newest request is an optimistic read, or may become one.
+    pub(super) fn ends_with_optimistic_read(&self) -> bool {
+        let last = self.requests.back();
+        last.is_some_and(|last| last.optimism != Optimism::Off || last.stage == Stage::Split)
+    }
+
     /// Returns a request. Use [`Self::update`] to change the size of its command or reply.
     pub(super) fn get(&mut self, number: u64) -> &mut Request {
         &mut self.requests[(number - self.first) as usize]
@@ -216,6 +264,22 @@ impl Queue {
         self.requests.push_back(request);
     }
 
+    /// Adds the parts of a read, and then the whole read.
+    pub(super) fn push_split(&mut self, mut whole: Request, parts: Vec<Request>, combine: Combine) {
+        for (at, mut part) in parts.into_iter().enumerate() {
+            (part.optimism, part.is_part_of_read) = (Optimism::Possible, true);
+            part.rare().part = Some(Part {
+                is_first: at == 0,
+                combine: None,
+                reply: Vec::new(),
+            });
+            self.push(part);
+        }
+        whole.stage = Stage::Split;
+        whole.rare().split = Some(combine);
+        self.push(whole);
+    }
+
     /// Adds a reply that this node has produced.
     pub(super) fn push_reply(&mut self, output: Vec<u8>) {
         self.push(Request {
@@ -225,8 +289,14 @@ impl Queue {
         });
     }
 
-    /// Records the reply to a request.
+    /// Records the reply to a request, unless it is an optimistic read that must run again.
     pub(super) fn answer(&mut self, number: u64, reply: &[u8]) {
+        let request = self.get(number);
+        // Only the whole request gets the right error.
+        if request.optimism == Optimism::Outdated || (request.is_part_of_read && reply.starts_with(b"-")) {
+            self.resend(number);
+            return;
+        }
         self.update(number, |request| {
             (request.stage, request.command) = (Stage::Answered, Vec::new());
             match request.rare.as_mut().and_then(|rare| rare.part.as_mut()) {
@@ -237,34 +307,64 @@ impl Queue {
         });
     }
 
-    /// Makes a request unsent again.
+    /// Makes a request unsent again, and no optimistic read. For a part of a read, that applies to the whole read.
     pub(super) fn resend(&mut self, number: u64) -> &mut Request {
         self.next_unsent = self.next_unsent.min(number);
         self.overlap_index = None;
-        let request = self.get(number);
+        let at = (number - self.first) as usize;
+        let request = &mut self.requests[at];
         (request.stage, request.may_overlap) = (Stage::Unsent, false);
-        request
+        if std::mem::take(&mut request.optimism) != Optimism::Off {
+            for later in self
+                .requests
+                .range_mut(at..)
+                .filter(|later| later.optimism == Optimism::Sent)
+            {
+                later.optimism = Optimism::Outdated;
+            }
+        }
+        if self.requests[at].is_part_of_read {
+            self.give_up_parts(at);
+        }
+        &mut self.requests[at]
+    }
+
+    /// Skips the unsent parts of a read from index `at` on, and lets the whole read be sent.
+    fn give_up_parts(&mut self, at: usize) {
+        for request in self.requests.range_mut(at..) {
+            if !request.is_part_of_read {
+                if request.stage == Stage::Split {
+                    request.stage = Stage::Unsent;
+                }
+                return;
+            }
+            if request.stage == Stage::Unsent {
+                request.stage = Stage::Answered;
+            }
+        }
     }
 
     /// Removes the answered requests at the front, and appends their replies to `out`.
     pub(super) fn pop_answered(&mut self, out: &mut Vec<u8>) {
-        while self.head().is_some_and(|head| head.stage == Stage::Answered)
+        while self
+            .head()
+            .is_some_and(|head| matches!(head.stage, Stage::Answered | Stage::Split))
             && let Some(request) = self.requests.pop_front()
         {
             self.first += 1;
             self.bytes -= request.bytes();
-            if let Some(part) = request.rare.and_then(|rare| rare.part) {
+            let (part, mut combine) = request.rare.map_or((None, None), |rare| (rare.part, rare.split));
+            let has_own_reply = part.is_none() && request.stage == Stage::Answered;
+            if let Some(part) = part {
                 self.bytes += part.reply.len();
                 self.parts.push(part.reply);
-                if let Some(combine) = part.combine {
-                    let parts = std::mem::take(&mut self.parts);
-                    self.bytes -= parts.iter().map(Vec::len).sum::<usize>();
-                    if !request.is_muted {
-                        out.append(&mut match combine {
-                            Combine::Merge(merge) => merge::apply(merge, parts),
-                            Combine::Insert(positions) => merge::insert(&positions, parts),
-                        });
-                    }
+                combine = part.combine;
+            }
+            if let Some(combine) = combine {
+                let parts = std::mem::take(&mut self.parts);
+                self.bytes -= parts.iter().map(Vec::len).sum::<usize>();
+                if !request.is_muted && !has_own_reply {
+                    out.append(&mut combine.apply(parts));
                 }
             }
             out.extend_from_slice(&request.output);

@@ -19,13 +19,10 @@ use super::queue::{Request, Stage};
 use super::sending::invalidate_cache;
 use super::{Entry, Pace, RemoteGuest};
 use crate::scripts;
-use crate::wire::{Blocked, DISCONNECT, Refused, Stall, UNKNOWN_OUTCOME};
+use crate::wire::{Blocked, DISCONNECT, MIN_STREAMED_BYTES, Refused, Stall, UNKNOWN_OUTCOME};
 
 /// A request fails when this many links were lost with it, because it may be what ends their servers.
 const MAX_LOSSES: u8 = 3;
-
-/// A reply of at least this many bytes is passed on in pieces. The connection must then close if the guest is lost.
-const MIN_STREAMED_BYTES: usize = 1 << 20;
 
 /// The result of looking at one guest's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +122,7 @@ impl Entry {
         }
         if waits_for_other
             && (self.pace == Pace::Syncing
+                || self.queue.is_optimistic
                 || self.awaits_tracked_read()
                 || self.guests.iter().any(|guest| guest.streamed_bytes > 0))
         {
@@ -270,6 +268,7 @@ impl Entry {
             rare.in_doubt_at = None;
         }
         match refused {
+            Refused::Conflict => {}
             Refused::NoScript => request.options.has_scripts = true,
             Refused::Migrated(group) => request.rare().referred_to = NodeGroupId::parse(&group),
             Refused::NotPrimary => self.note_outage(session, "a primary is not serving"),

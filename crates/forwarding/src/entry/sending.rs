@@ -1,7 +1,8 @@
 //! Sends a client's requests, and keeps its guests informed.
 //!
 //! Requests take effect in order, because a request waits until all earlier ones are answered or sent to the same guest.
-//! A guest that refuses a request also skips the following ones.
+//! A guest that refuses a request also skips the following ones. Optimistic reads need not wait, because each takes
+//! effect at the moment when it is sent (ADR 0087).
 //!
 //! Must not know: what the commands are.
 
@@ -15,16 +16,20 @@ use holdfast_cluster_state::state::View;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
 use holdfast_engine::tracking;
+use holdfast_engine::transactions::ReadPoint;
 use holdfast_engine::worker::Worker;
 
 use super::intercept::write_subscriptions;
-use super::queue::{Destination, Request, SentRequests, Stage};
+use super::queue::{Destination, Optimism, Request, SentRequests, Stage};
 use super::{EVENTS_RETRY_INTERVAL, Entry, MAX_RETRY_DELAY, Outage, RemoteGuest};
 use crate::links::{self, NoLink};
-use crate::mux::Buffer;
+use crate::mux::{Buffer, Stamp};
 use crate::profile::{self, Login};
 use crate::wire::{self, Control, Opening, RequestHeader, UNKNOWN_OUTCOME};
 use crate::{local, placement};
+
+/// Maximum number of requests before an optimistic read. One conflict makes all reads in flight run again, one by one.
+const MAX_OPTIMISTIC_READS: u64 = 128;
 
 impl Entry {
     /// Sends the requests that need not wait, and the guests' other output.
@@ -35,6 +40,10 @@ impl Entry {
         {
             match self.send_requests(session, local::view(w)) {
                 Ok(()) => break,
+                // The parts of a read must leave together.
+                Err(_) if self.queue.get(self.queue.next_unsent).is_part_of_read => {
+                    self.queue.resend(self.queue.next_unsent);
+                }
                 Err(cause) => self.note_outage(session, &cause),
             }
         }
@@ -95,7 +104,7 @@ impl Entry {
     /// # Errors
     /// Returns the cause if the next request has no reachable node.
     fn send_requests(&mut self, session: &mut Session, view: &View) -> Result<(), String> {
-        let mut now = None;
+        let (mut now, mut own_point) = (None, None);
         for number in self.queue.next_unsent..self.queue.numbers().end {
             self.queue.next_unsent = number;
             let request = self.queue.get(number);
@@ -115,7 +124,16 @@ impl Entry {
                 return Ok(());
             }
             match self.guest_on(node, session, view) {
-                Ok(at) => self.send_request(number, at, session, *now.get_or_insert_with(Instant::now)),
+                Ok(at) => {
+                    let unchanged_since = self.queue.is_optimistic.then(|| match node == view.me {
+                        true => own_point
+                            .get_or_insert_with(|| ReadPoint::now(&session.engine))
+                            .to_numbers(),
+                        false => self.guests[at].channel.peer_stamp(),
+                    });
+                    let now = *now.get_or_insert_with(Instant::now);
+                    self.send_request(number, at, unchanged_since, session, now);
+                }
                 Err(NoLink::Failed(_)) if is_optional => self.fail(number, ""),
                 Err(NoLink::Failed(why)) => return Err(format!("node {node} is unreachable: {why}")),
                 Err(NoLink::Connecting) => return Err(format!("node {node} is unreachable")),
@@ -127,10 +145,19 @@ impl Entry {
 
     /// Returns `true` if a request need not wait for the requests in flight. The caller must then send it.
     fn may_send(&mut self, number: u64, node: NodeId, view: &View) -> bool {
+        if self.guests.iter().all(|guest| guest.sent.numbers.is_empty()) {
+            self.queue.is_optimistic = self.starts_reads_on_several_nodes(number, node, view);
+        }
+        let (is_optimistic, earlier) = (self.queue.is_optimistic, number - self.queue.numbers().start);
         let request = self.queue.get(number);
         let (may_write, may_overlap) = (request.may_write, request.may_overlap);
         let part = request.rare.as_ref().and_then(|rare| rare.part.as_ref());
         let is_later_part = part.is_some_and(|part| !part.is_first);
+        if is_optimistic || request.is_part_of_read {
+            return is_optimistic
+                && request.optimism == Optimism::Possible
+                && (is_later_part || earlier < MAX_OPTIMISTIC_READS);
+        }
         // The other parts follow the first at once, on guests that know nothing of the earlier requests.
         if part.is_some() && !is_later_part && number != self.queue.numbers().start {
             return false;
@@ -156,9 +183,25 @@ impl Entry {
         true
     }
 
-    /// Sends a request to the guest with index `at`.
-    fn send_request(&mut self, number: u64, at: usize, session: &Session, now: Instant) {
-        let (answered, is_kept) = (self.queue.numbers().start, number < self.queue.writes_end);
+    /// Returns `true` if a request for `node` begins a run of reads that also needs other nodes.
+    fn starts_reads_on_several_nodes(&self, number: u64, node: NodeId, view: &View) -> bool {
+        self.queue
+            .iter_from(number)
+            .take_while(|request| request.optimism == Optimism::Possible)
+            .any(|read| read.is_part_of_read || node_of(read, view) != Some(node))
+    }
+
+    /// Sends a request to the guest with index `at`. See [`RequestHeader::unchanged_since`].
+    fn send_request(
+        &mut self,
+        number: u64,
+        at: usize,
+        unchanged_since: Option<Stamp>,
+        session: &Session,
+        now: Instant,
+    ) {
+        let answered = self.queue.numbers().start;
+        let is_kept = number < self.queue.writes_end && unchanged_since.is_none();
         let (request, guest) = (self.queue.get(number), &mut self.guests[at]);
         let mut header = RequestHeader {
             number,
@@ -171,6 +214,7 @@ impl Entry {
                 .blocked_since_ms
                 .map_or(0, |since_ms| session.engine.steady_ms().abs_diff(since_ms)),
             resumes: std::mem::take(&mut guest.is_skipping),
+            unchanged_since,
             options: request.options,
         };
         header.options.is_kept = is_kept;
@@ -188,6 +232,7 @@ impl Entry {
         guest.output.bytes.extend_from_slice(&request.command);
         guest.sent.push(number, is_kept);
         request.stage = Stage::Sent(guest.id);
+        request.optimism = unchanged_since.map_or(Optimism::Off, |_| Optimism::Sent);
         request.sent_at.get_or_insert(now);
     }
 

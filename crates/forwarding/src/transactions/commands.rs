@@ -17,7 +17,7 @@ use holdfast_commands::split::{key_names, used_keys, with_keys};
 use holdfast_engine::transactions::hold_mode;
 
 use holdfast_engine::registry::CommandEntry;
-use holdfast_resp::{Frame, OwnedFrame, Reply, decode_value};
+use holdfast_resp::{Frame, OwnedFrame};
 
 pub(super) use self::elements::ElementRun;
 use super::attempt::{Attempt, Planned, Stop, invalid_reply, owner};
@@ -397,17 +397,8 @@ impl Combine {
                 }
             }
             (Self::PerKey(indexes), None) => {
-                let mut elements = vec![&[][..]; indexes.iter().map(Vec::len).sum()];
-                for (outcome, indexes) in outcomes.iter().zip(indexes) {
-                    let mut rest = after_header(&outcome.reply)?;
-                    for at in indexes {
-                        elements[at] = rest.split_off(..decode_value(rest).ok()??.1)?;
-                    }
-                }
-                let mut reply = Reply::default();
-                reply.array(elements.len());
-                elements.iter().for_each(|element| reply.raw(element));
-                (reply.into_inner().into(), all)
+                let replies = outcomes.iter().map(|outcome| &outcome.reply[..]);
+                (merge::interleave(&indexes, replies)?.into(), all)
             }
             (Self::Streams(first_id), None) => {
                 let found: Vec<&Outcome> = outcomes.iter().filter(|outcome| !outcome.is_null()).collect();

@@ -234,7 +234,7 @@ impl Participant {
         w.read_clocks();
         let real_ms = w.now_ms;
         w.now_ms = part.now_ms.unwrap_or(real_ms);
-        let has_expired = |key: &&Key| has_expired_between(&locked, key, w.now_ms, real_ms);
+        let has_expired = |key: &&Key| locked.has_expired_between(key.db, &key.name, w.now_ms, real_ms);
         let expired = part.new_keys.iter().filter(has_expired).cloned().collect();
         if part
             .steps
@@ -501,20 +501,6 @@ impl From<Denial> for ReadError {
             Denial::Error(_) | Denial::Redirect(_) | Denial::StillHeld => denial.into_text().into(),
         }
     }
-}
-
-/// Returns `true` if a key or one of its elements may be live at `from_ms`, and expired at `to_ms`.
-fn has_expired_between(locked: &Locked<'_>, key: &Key, from_ms: i64, to_ms: i64) -> bool {
-    let hash = locked.keyspace().hash(&key.name);
-    let table = &locked.shard_ref(locked.keyspace().shard_of(hash.slot)).dbs[key.db as usize].table;
-    table.find_entry(hash.hash, &key.name).is_some_and(|(_, entry)| {
-        entry
-            .expire_at_ms()
-            .is_some_and(|at_ms| from_ms < at_ms && at_ms <= to_ms)
-            || entry
-                .next_element_expiry()
-                .is_some_and(|next| next.at_ms <= to_ms)
-    })
 }
 
 /// Exports a key. Returns `None` if its value has more than `max_bytes`.

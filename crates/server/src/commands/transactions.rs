@@ -182,6 +182,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 server.engine.scripts.busy.text_now()
             )));
         };
+        record::locked(call.w); // admission and the commands must see the same time
         slots::mark_admitted(call.w);
         let requester = Requester::Exec(call.session, &multi.queue);
         if let Err(denial) = admit(
@@ -199,7 +200,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             call.session.discard();
             return Err(ServerError(denial.into_text()));
         }
-        record::locked(call.w); // start timing the first queued command
+        record::restart_timer(call.w); // start timing the first queued command
         if call.session.watched_changed(&mut locked, call.w.now_ms) {
             call.w.reply.null_array();
         } else {

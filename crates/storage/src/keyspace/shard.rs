@@ -4,11 +4,12 @@
 //! Must not know: the other shards, commands, time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use super::Locked;
 use super::db_list::DbList;
+use super::versions::KeyVersions;
 use super::waiting::{WaitQueue, WaitTicket, Waiting};
 use crate::cold::Copies;
 use crate::data::ProtectedCounts;
@@ -124,6 +125,8 @@ pub struct Shard {
     watched: KeyMap<KeyWatchers>,
     /// This shard's part of each database.
     pub dbs: DbList<Db>,
+    /// Empty until [`Locked::may_have_changed_since`] is first called.
+    pub(super) versions: OnceLock<Arc<KeyVersions>>,
     /// Snapshot generation number, incremented when a snapshot starts. The snapshot copies this number into each entry
     /// that it saves, so that no entry is saved twice.
     pub(crate) epoch: u8,
@@ -181,6 +184,7 @@ impl Shard {
         let mut part = Self {
             dbs: self.dbs.map(empty),
             logged_to: self.logged_to,
+            versions: self.versions.clone(),
             saves_pre_images: self.saves_pre_images,
             snapshot: self.snapshot.clone(),
             observer: self.observer.clone(),
@@ -295,8 +299,16 @@ impl Shard {
     /// Notifies a key's watchers that it has changed.
     #[inline]
     pub fn touch(&mut self, db: u32, key: &[u8]) {
+        self.note_version(key);
         if !self.watched.is_empty() {
             self.touch_slow(db, key);
+        }
+    }
+
+    #[inline(always)]
+    fn note_version(&self, key: &[u8]) {
+        if let Some(versions) = self.versions.get() {
+            versions.note_change(key);
         }
     }
 
@@ -313,8 +325,9 @@ impl Shard {
         }
     }
 
-    /// Marks the key as changed if it is being migrated. Transactions that WATCH the key are not affected.
+    /// Marks the key as changed for a migration and for optimistic reads. Transactions that WATCH the key are not affected.
     pub fn touch_quietly(&self, db: u32, key: &[u8]) {
+        self.note_version(key);
         if !self.watched.is_empty()
             && let Some(watched) = self.watched.get(&(db, Box::from(key)))
         {
@@ -325,6 +338,9 @@ impl Shard {
     /// Notifies watchers that a whole database is changing (FLUSHDB, SWAPDB). As in Redis, a key's watchers are
     /// notified only if the key exists before or after the change. The `exists` callback checks that condition.
     pub fn touch_all(&self, db: u32, exists: impl Fn(&[u8]) -> bool) {
+        if let Some(versions) = self.versions.get() {
+            versions.note_change_of_all();
+        }
         for ((d, key), watched) in &self.watched {
             if *d == db && exists(key) {
                 watched.touch();
