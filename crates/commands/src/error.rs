@@ -24,7 +24,7 @@ pub enum CmdError {
     /// The reserve has no room for the request.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The command needs more steps than a fixed limit allows. Holds the error reply.
+    /// The command needs more steps or bytes than a limit allows that Redis does not have. Holds the error reply.
     #[error("{0}")]
     WorkLimit(Box<str>),
     /// Not a 64-bit signed integer.

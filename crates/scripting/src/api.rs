@@ -153,6 +153,18 @@ pub(crate) fn text_of(error: &mlua::Error) -> String {
     text.to_owned()
 }
 
+/// Tells the host if an error that the script has caught is a memory error. Lua's own has nothing but its text.
+fn note_caught(error: &Value) {
+    let is_memory_error = match error {
+        Value::String(text) => *text == OUT_OF_MEMORY,
+        Value::Error(error) => text_of(error) == OUT_OF_MEMORY,
+        _ => false,
+    };
+    if is_memory_error {
+        host::with(|host| host.note_caught_memory_error());
+    }
+}
+
 fn stop() -> mlua::Error {
     mlua::Error::external(RaisedError {
         text: b"ERR Script killed by user with SCRIPT KILL...".to_vec(),
@@ -180,6 +192,7 @@ fn read_args(state: &ApiState, argv: &mut OwnedFrame, args: &[Value]) -> Result<
                 bytes += text.len();
                 if limit.check(bytes).is_err() {
                     *argv = OwnedFrame::default();
+                    host::with(|host| host.note_caught_memory_error());
                     return Err("ERR the arguments are too large: not enough memory");
                 }
                 argv.push(&text);
@@ -431,6 +444,13 @@ pub(crate) fn natives(lua: &Lua, state: &Rc<ApiState>) -> mlua::Result<Table> {
     native.set("redis", redis_table(lua, state)?)?;
     let s = Rc::clone(state);
     native.set("dying", lua.create_function(move |_, ()| Ok(s.dying.get()))?)?;
+    native.set(
+        "caught",
+        lua.create_function(|_, error: Value| {
+            note_caught(&error);
+            Ok(())
+        })?,
+    )?;
     native.set("where", lua.create_function(|lua, ()| Ok(place(lua).unzip()))?)?;
     native.set(
         "raised",

@@ -47,6 +47,8 @@ pub trait Host {
     fn memory_limit(&mut self, _used_bytes: usize) -> Option<usize> {
         None
     }
+    /// Called when the script gets a memory error as a value, for example from `pcall`.
+    fn note_caught_memory_error(&mut self) {}
     /// Returns whether the user may run this command with these keys, or `None` if the command is unknown.
     fn may_call(&mut self, argv: Frame<'_>) -> Option<bool>;
     /// Writes a line to the server's log.

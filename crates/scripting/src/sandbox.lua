@@ -13,7 +13,7 @@ local pcall, xpcall, next = pcall, xpcall, next
 local loadstring, load, setfenv, collectgarbage = loadstring, load, setfenv, collectgarbage
 local concat, sort, setreadonly = table.concat, table.sort, table.setreadonly
 local byte, sub, match, floor = string.byte, string.sub, string.match, math.floor
-local dying, tick, clock = native.dying, native.tick, native.clock
+local caught, dying, tick, clock = native.caught, native.dying, native.tick, native.clock
 
 local function protect(t)
   setreadonly(t, true)
@@ -30,6 +30,7 @@ end
 
 -- Errors raised by Rust are not Lua values. As in Redis, scripts see a table with the message in its err field.
 local function plain(e)
+  caught(e)
   if type(e) ~= "userdata" then return placed(e, "") end
   local ours, text, counted = native.raised(e)
   if not ours then return text end
@@ -155,7 +156,7 @@ local function compile(env, text, name)
   else
     f, e = loadstring(text, name)
   end
-  if f then setfenv(f, env) end
+  if f then setfenv(f, env) else caught(e) end
   return f, e
 end
 

@@ -25,7 +25,7 @@ impl Projection {
         let entries = input_dimensions
             .checked_mul(output_dimensions)
             .filter(|&n| n <= MAX_ENTRIES)
-            .ok_or(CmdError::msg("ERR projection matrix is too large"))?;
+            .ok_or_else(|| CmdError::WorkLimit("ERR projection matrix is too large".into()))?;
         if entries * size_of::<f32>() > max_bytes {
             return Err(CmdError::MemoryLimit);
         }

@@ -31,6 +31,22 @@ const TYPES: &[(&str, &str, &str)] = &[
     ("suggestions", "FT.SUGADD k% #$ 1", "FT.SUGDEL k% #$"),
     ("vector sets", "VADD k% VALUES 2 # 1 e#$ EF 4 M 4", "VREM k% e#$"),
     ("Bloom filters", "BF.INSERT k@ CAPACITY 500 ITEMS #", "DEL k#"),
+    ("cuckoo filters", "CF.INSERT k@ CAPACITY 500 ITEMS #", "DEL k#"),
+    (
+        "count-min sketches",
+        "EVAL redis.pcall('CMS.INITBYDIM',KEYS[1],100,2)redis.call('CMS.INCRBY',KEYS[1],ARGV[1],1) 1 k@ #",
+        "DEL k#",
+    ),
+    (
+        "Top-K",
+        "EVAL redis.pcall('TOPK.RESERVE',KEYS[1],4)redis.call('TOPK.ADD',KEYS[1],ARGV[1]) 1 k@ #$",
+        "DEL k#",
+    ),
+    (
+        "t-digests",
+        "EVAL redis.pcall('TDIGEST.CREATE',KEYS[1])redis.call('TDIGEST.ADD',KEYS[1],ARGV[1]) 1 k@ #",
+        "DEL k#",
+    ),
     ("indexes", "HSET doc# t w#,$ g t@ n #", "DEL doc#"),
 ];
 

@@ -188,6 +188,22 @@ fn long_names_and_scripts_without_undo_stay_within_a_container() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn a_transaction_without_undo_stays_within_a_container() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    let mut queue = vec![
+        words("MULTI", "", 0),
+        words("SWAPDB 3 4", "", 0),
+        words("SETRANGE a 50000 x", "", 0),
+    ];
+    queue.extend((0..10_000).map(|n| words(&format!("BITOP NOT k{n} a"), "", 0)));
+    let client = &mut servers.connect()?;
+    client.pipeline(&queue)?;
+    ensure!(format!("{:?}", client.command("EXEC")?).contains("was skipped"));
+    servers.assert_alive()
+}
+
+#[test]
+#[ignore = "needs root"]
 fn many_keys_over_shards_are_refused() -> Result<()> {
     let servers = Contained::start(Layout::Shards)?;
     for command in ["EXISTS", "SUNION", "MGET"] {

@@ -218,6 +218,22 @@ fn a_script_that_meets_a_limit_is_undone_and_publishes_nothing() -> Result<()> {
         ),
         ("redis.pcall('GET', 'large')", "lua-memory-limit"),
         ("local t = {} for i = 1, 1e9 do t[i] = i end", "lua-memory-limit"),
+        (
+            "pcall(function() local t = {} for i = 1, 1e9 do t[i] = i end end)",
+            "lua-memory-limit",
+        ),
+        (
+            "xpcall(function() string.rep('x', 1e8) end, function() end)",
+            "lua-memory-limit",
+        ),
+        (
+            "if not pcall(string.rep, 'x', 1e8) then return 1 end",
+            "lua-memory-limit",
+        ),
+        (
+            "local s = string.rep('x', 2e6) redis.pcall('RPUSH', 'copy', s, s, s, s, s)",
+            "lua-memory-limit",
+        ),
     ] {
         let script = format!(
             "redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'channel', 'early') {failure} redis.call('DEL', 'jobs')"
@@ -238,6 +254,55 @@ fn a_script_that_meets_a_limit_is_undone_and_publishes_nothing() -> Result<()> {
     );
     assert_eq!(client.command("LLEN jobs")?.integer(), Some(1));
     ensure!(subscriber.receive()?.lines().concat().contains("kept"));
+    Ok(())
+}
+
+#[test]
+fn a_request_that_cannot_be_undone_writes_nothing_after_a_limit() -> Result<()> {
+    let (_server, mut client) = start(Options::new())?;
+    run(&mut client, "RPUSH jobs a b")?;
+    for step in ["SWAPDB 1 2", "CONFIG RESETSTAT", "HELLO 2"] {
+        client.pipeline(&commands(&format!(
+            "MULTI; {step}; {TOO_LARGE}; DEL jobs; LLEN jobs"
+        ))?)?;
+        let reply = format!("{:?}", client.command("EXEC")?);
+        ensure!(
+            reply.contains("was skipped") && reply.ends_with(":2"),
+            "{step}: {reply}"
+        );
+    }
+    for failure in [
+        "redis.pcall('CMS.INITBYDIM', 'sketch', 1000000, 5)",
+        "pcall(string.rep, 'x', 1e8)",
+    ] {
+        let script = format!("redis.call('SWAPDB', 1, 2) {failure} redis.call('DEL', 'jobs')");
+        let reply = format!("{:?}", client.call(&["EVAL", &script, "0"])?);
+        ensure!(
+            reply.contains("memory-limit") && reply.contains("are kept"),
+            "{reply}"
+        );
+    }
+    assert_eq!(client.command("LLEN jobs")?.integer(), Some(2));
+    Ok(())
+}
+
+#[test]
+fn a_json_change_beyond_the_fixed_limit_undoes_its_transaction() -> Result<()> {
+    let server = Server::subject()?;
+    let client = &mut server.connect()?;
+    run(
+        client,
+        &format!("RPUSH jobs a; JSON.SET j $ [{}0]", "0,".repeat(1000)),
+    )?;
+    let text = format!("\"{}\"", "x".repeat(100_000));
+    client.pipeline(&[
+        vec!["MULTI"],
+        vec!["LPOP", "jobs"],
+        vec!["JSON.SET", "j", "$[*]", &text],
+    ])?;
+    let reply = client.command("EXEC")?;
+    ensure!(reply.is_error_among(&["EXECABORT"]), "{reply:?}");
+    assert_eq!(client.command("LLEN jobs")?.integer(), Some(1));
     Ok(())
 }
 

@@ -41,6 +41,10 @@ const CASES: &[(&str, &str)] = &[
         "XADD a IDMP p 1 * f v; MULTI; SET b 1; XADD a IDMP p 1 * f v; EXEC; XINFO STREAM a",
         r#""iids-duplicates" :0"#,
     ),
+    (
+        "CONFIG SET slowlog-log-slower-than 0; MSET a 1 b 1; SLOWLOG GET -1",
+        "transaction:0",
+    ),
     // The port
     ("CLUSTER NODES", "cluster support disabled"),
     ("READONLY", "cluster support disabled"),
@@ -120,6 +124,7 @@ fn statistics_show_what_each_primary_runs() -> Result<()> {
             .text(&["INFO", "commandstats"])?
             .contains("cmdstat_unwatch")
     );
+    assert!(format!("{:?}", client.command("ROLE")?).starts_with(r#"*3 "master""#));
     assert!(client.command("CLIENT ID")?.integer() > Some(1 << 32));
     Ok(())
 }

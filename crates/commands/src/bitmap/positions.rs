@@ -64,8 +64,8 @@ fn bitrangeintarray(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         let positions = bitops::positions(text, bit, (start, end, unit), limit);
         let count = positions.clone().take(most + 1).count();
         if count > most {
-            return Err(CmdError::msg(
-                "ERR the reply could exceed proto-max-bulk-len. Use LIMIT or a smaller range",
+            return Err(CmdError::WorkLimit(
+                "ERR the reply could exceed proto-max-bulk-len. Use LIMIT or a smaller range".into(),
             ));
         }
         ctx.reply.array(count);

@@ -19,8 +19,25 @@ use crate::worker::{Source, Worker};
 
 /// Makes a client's running transaction one that [`undo`] can end. Its messages then wait until it has committed.
 pub fn begin(w: &mut Worker) {
-    if w.source == Source::Clients && !w.command.context().imports_slots {
+    if is_refusable(w) {
         begin_for_any_source(w);
+    }
+}
+
+/// Returns `false` if the running commands have already taken effect on another server, or before a restart.
+fn is_refusable(w: &Worker) -> bool {
+    w.source == Source::Clients && !w.command.context().imports_slots
+}
+
+/// Checks that a transaction which flushes or swaps a database has room for its data and its log. `queue_bytes` is the
+/// size of its commands.
+///
+/// # Errors
+/// Fails if the transaction should not start, because it could not be undone when it meets the limit.
+pub fn check_room_without_undo(w: &Worker, queue_bytes: usize) -> Result<(), Refused> {
+    match is_refusable(w) {
+        true => request::check(2 * queue_bytes),
+        false => Ok(()),
     }
 }
 
@@ -38,6 +55,21 @@ pub fn failure(w: &mut Worker) -> Option<&str> {
     if !w.command.effects.journal.is_on() {
         return None;
     }
+    first_failure(w)
+}
+
+/// Like [`failure`], for a transaction that cannot be undone. It must then stop, because a later write could delete what
+/// has not been read, or exhaust the memory.
+#[inline]
+pub fn failure_without_undo(w: &mut Worker) -> Option<&str> {
+    if w.command.effects.journal.is_on() || !is_refusable(w) {
+        return None;
+    }
+    first_failure(w)
+}
+
+#[inline(always)]
+fn first_failure(w: &mut Worker) -> Option<&str> {
     // The journal and the commands that wait to be logged belong to the request too.
     if let Some(refused) = w.reply.refusal().or_else(|| request::check(0).err()) {
         w.command.fail_transaction(&refused.to_string());

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_base_memory::request::{self, Refused};
 use holdfast_cluster_transactions::{Mode, Target};
 use holdfast_commands::args::Args;
 use holdfast_commands::key_positions::needs_all_shards;
@@ -27,7 +26,6 @@ use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
 use crate::routing::route::Redirect;
 use crate::session::Session;
 use crate::transactions::holds::{Turn, add_hold};
-use crate::worker::Source;
 use crate::worker::Worker;
 use crate::{acl, locking};
 
@@ -85,8 +83,8 @@ pub(super) struct ScriptEffects {
     /// True if the script used a key outside the shards of its declared keys.
     pub(super) used_undeclared_key: bool,
     pub(super) restart: Option<Restart>,
-    /// Set if the script was stopped for its memory, and keeps its writes.
-    pub(super) refusal: Option<Refused>,
+    /// True if the script has caught a memory error. It is stopped at its next command.
+    pub(super) has_caught_memory_error: bool,
     /// True if the script has locked all shards, and no key was held then.
     has_whole_node: bool,
     /// True if the script runs over several nodes, declares no flags, and needed no memory for its first write.
@@ -292,10 +290,7 @@ impl ScriptHost<'_, '_> {
     fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
         if entry.may_be_logged() && self.pending_log_bytes() > self.rules.memory_limit {
             let error = format!("ERR the writes of this script are too large: {OUT_OF_MEMORY}");
-            self.w.command.fail_transaction(&format!(
-                "{error} (lua-memory-limit is {} bytes)",
-                self.rules.memory_limit
-            ));
+            self.fail_for_memory(&error);
             return Err(Refusal::Error(error));
         }
         if !entry.is(Flags::WRITE) {
@@ -470,6 +465,26 @@ impl ScriptHost<'_, '_> {
         self.error(text);
     }
 
+    /// Records that the script has exceeded `lua-memory-limit`.
+    pub(super) fn fail_for_memory(&mut self, error: &str) {
+        let limit = self.rules.memory_limit;
+        self.w
+            .command
+            .fail_transaction(&format!("{error} (lua-memory-limit is {limit} bytes)"));
+    }
+
+    /// Returns the reply for a script that must stop, because it has met an error that Redis cannot give.
+    pub(super) fn failure(&mut self) -> Option<String> {
+        if let Some(error) = undo::failure(self.w) {
+            return Some(error.to_owned());
+        }
+        if !self.state.may_write {
+            return None;
+        }
+        undo::failure_without_undo(self.w)
+            .map(|error| format!("{error}. The writes of the script so far are kept."))
+    }
+
     fn error(&mut self, text: &str) {
         self.w.reply.error(text);
         self.w.count_error(text.as_bytes());
@@ -478,6 +493,9 @@ impl ScriptHost<'_, '_> {
 
 impl Host for ScriptHost<'_, '_> {
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_> {
+        if self.seen.has_caught_memory_error && self.failure().is_some() {
+            return Called::Stop;
+        }
         self.w.reply.clear();
         self.w.reply.set_proto(proto);
         match self.run(argv) {
@@ -488,26 +506,19 @@ impl Host for ScriptHost<'_, '_> {
         if self.w.reply.take_truncated() {
             self.w.reply.clear();
             let error = format!("ERR the reply is too large for a script: {OUT_OF_MEMORY}");
-            self.w.command.fail_transaction(&format!(
-                "{error} (lua-memory-limit is {} bytes)",
-                self.rules.memory_limit
-            ));
+            self.fail_for_memory(&error);
             self.error(&error);
         }
         // The script must not catch such an error and continue.
-        if undo::failure(self.w).is_some() {
-            return Called::Stop;
-        }
-        // A script that cannot be undone must end too before it ends the process.
-        if self.state.wrote
-            && !self.w.command.effects.journal.is_on()
-            && self.w.source == Source::Clients
-            && let Err(refused) = request::check(0)
-        {
-            self.seen.refusal = Some(refused);
+        if self.failure().is_some() {
             return Called::Stop;
         }
         Called::Reply(self.w.reply.as_bytes())
+    }
+
+    fn note_caught_memory_error(&mut self) {
+        self.seen.has_caught_memory_error = true;
+        self.fail_for_memory(&format!("ERR {OUT_OF_MEMORY}"));
     }
 
     fn memory_limit(&mut self, used_bytes: usize) -> Option<usize> {

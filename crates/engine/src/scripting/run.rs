@@ -292,15 +292,14 @@ impl ScriptRun<'_> {
         std::mem::swap(&mut host.w.reply, self.reply);
         if let Err(error) = &mut result {
             if error.text.ends_with(OUT_OF_MEMORY.as_bytes()) {
-                let text = String::from_utf8_lossy(&error.text);
-                host.w
-                    .command
-                    .fail_transaction(&format!("{text} (lua-memory-limit is {limit} bytes)"));
-            } else if let Some(failure) = undo::failure(host.w) {
+                host.fail_for_memory(&String::from_utf8_lossy(&error.text));
+            } else if let Some(failure) = host.failure() {
                 error.text = failure.into();
-            } else if let Some(refused) = host.seen.refusal {
-                error.text = format!("{refused}. The writes of the script so far are kept.").into();
             }
+        } else if host.seen.has_caught_memory_error
+            && let Some(failure) = host.failure()
+        {
+            result = Err(ScriptError::new(&failure));
         }
         let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
         drop(host);

@@ -149,6 +149,9 @@ fn unwatch(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     call.ok()
 }
 
+/// Ends the reply to a write that follows a failure in a transaction that cannot be undone.
+const WRITE_SKIPPED: &str = "This command was skipped. The earlier writes of the transaction are kept";
+
 fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let Some(multi) = call.session.multi.take() else {
         return Err(ServerError::new("ERR EXEC without MULTI"));
@@ -162,6 +165,17 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     if !call.session.is_standalone && cluster::takes(&server, &multi.queue) {
         return cluster::run_queue(call, multi.queue);
+    }
+    if multi
+        .queue
+        .iter()
+        .any(|(entry, _)| entry.uses_all_keys() && entry.is(Flags::WRITE))
+        && let Err(refused) = undo::check_room_without_undo(call.w, multi.memory)
+    {
+        call.session.discard();
+        return Err(ServerError(format!(
+            "EXECABORT Transaction discarded because of: {refused}"
+        )));
     }
     let (mut flow, mut failure) = (Flow::Continue, None);
     let changes_delivery = multi
@@ -215,7 +229,14 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             } else if last_write.is_some() && !changes_delivery && !was_truncated {
                 undo::begin(call.w);
             }
+            let mut skipped_write: Option<String> = None;
             for (index, (entry, owned)) in multi.queue.iter().enumerate() {
+                if let Some(error) = &skipped_write
+                    && entry.may_replicate()
+                {
+                    call.session.reject(call.w, error);
+                    continue;
+                }
                 let Some(frame) = owned.frame() else { continue };
                 let args = Args::new(&frame);
                 let requester = Requester::Queued(call.session);
@@ -270,6 +291,10 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                     call.w.reply.abandon(mark);
                     call.session.select(db);
                     break;
+                }
+                if last_write > Some(index) && !was_truncated && skipped_write.is_none() {
+                    skipped_write =
+                        undo::failure_without_undo(call.w).map(|error| format!("{error}. {WRITE_SKIPPED}"));
                 }
             }
             change.commit(call.w, &mut locked);

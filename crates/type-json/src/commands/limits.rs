@@ -69,13 +69,14 @@ impl JsonLimits {
     pub(super) fn reply_error(&self, _: TextTooLong) -> CmdError {
         match self.max_budgeted_reply_end < self.max_reply_end {
             true => CmdError::MemoryLimit,
-            false => CmdError::msg("ERR the reply is too large for this document"),
+            false => CmdError::WorkLimit("ERR the reply is too large for this document".into()),
         }
     }
 
     /// Checks that `document` stays within the limits on depth and size if `plan` is applied to it.
     pub(super) fn check(&mut self, plan: &ChangePlan, document: &JsonDocument) -> Result<(), CmdError> {
-        let too_large = || CmdError::msg("ERR the change would add too much data to this document");
+        let too_large =
+            || CmdError::WorkLimit("ERR the change would add too much data to this document".into());
         let mut weight = document.weight();
         for (number, (address, change)) in plan.changes().iter().enumerate() {
             let added = change.added_weight();

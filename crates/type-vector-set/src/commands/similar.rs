@@ -106,7 +106,7 @@ fn parse_query(set: &VectorSet, cursor: &mut ArgCursor<'_>) -> Result<Vec<f32>, 
 
 fn parse_filter(source: &[u8]) -> Result<AttributeFilter<'_>, CmdError> {
     AttributeFilter::compile(source).map_err(|error| match error {
-        FilterError::TooLong => CmdError::msg("ERR FILTER expression is too long"),
+        FilterError::TooLong => CmdError::WorkLimit("ERR FILTER expression is too long".into()),
         FilterError::Syntax(offset) => {
             let rest = String::from_utf8_lossy(&source[offset..]);
             CmdError::msg(format!("ERR syntax error in FILTER expression near: {rest}"))

@@ -35,8 +35,6 @@ pub(super) enum Waiting {
     },
 }
 
-impl Waiting {}
-
 impl Waiting {
     /// Returns `true` if the awaited reply need not pass the reply gate. See [`crate::commands::cluster::is_repair`].
     pub(super) fn is_for_repair(&self) -> bool {
