@@ -11,6 +11,7 @@ use holdfast_rdb::write::RdbWriter;
 use holdfast_rdb::{RdbError, Type};
 use holdfast_storage::data::ExtensionCollection;
 use holdfast_storage::digest::ValueDigest;
+use holdfast_storage::encoding::size_class::round_up;
 use holdfast_storage::types::extension::{Extension, ExtensionValue};
 use holdfast_storage::value::{ExtensionKind, Kind};
 
@@ -150,7 +151,10 @@ impl<T: Sketch> ExtensionValue for Stored<T> {
     }
 
     fn memory_usage(&self) -> usize {
-        size_of::<Self>() + self.0.as_deref().map_or(0, T::memory_bytes)
+        // The sketch shares its allocation with two reference counts.
+        let own_bytes = round_up(size_of::<([usize; 2], T)>());
+        let allocated = |sketch: &T| own_bytes + round_up(sketch.content_bytes() + sketch.spare_bytes());
+        size_of::<Self>() + self.0.as_deref().map_or(0, allocated)
     }
 
     /// Counts pages, because freeing a large allocation takes time too.
