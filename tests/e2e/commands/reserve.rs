@@ -198,7 +198,7 @@ fn a_transaction_without_undo_stays_within_a_container() -> Result<()> {
     queue.extend((0..10_000).map(|n| words(&format!("BITOP NOT k{n} a"), "", 0)));
     let client = &mut servers.connect()?;
     client.pipeline(&queue)?;
-    ensure!(format!("{:?}", client.command("EXEC")?).contains("was skipped"));
+    ensure!(client.command("EXEC")?.lines().concat().contains("was skipped"));
     servers.assert_alive()
 }
 

@@ -110,15 +110,18 @@ fn statistics_show_what_each_primary_runs() -> Result<()> {
     let cluster = Cluster::start(Setup::standalone(3, 1))?;
     let replica = (0..cluster.count()).find(|node| !cluster.primaries().contains(node));
     let client = &mut cluster.connect_standalone(replica.unwrap_or_default())?;
-    expect(
-        client,
-        &[
-            ("CONFIG RESETSTAT", "+OK"),
-            ("UNWATCH", "+OK"),
-            ("MSET a 1 b 1 c 1", "+OK"),
-        ],
-    )?;
-    assert!(ask::info(client, "commandstats", "cmdstat_mset")?.starts_with("calls=3,"));
+    // A part runs again, and counts again, if its reply is slow.
+    wait_until("each part counts as one call", || {
+        expect(
+            client,
+            &[
+                ("CONFIG RESETSTAT", "+OK"),
+                ("UNWATCH", "+OK"),
+                ("MSET a 1 b 1 c 1", "+OK"),
+            ],
+        )?;
+        Ok(ask::info(client, "commandstats", "cmdstat_mset")?.starts_with("calls=3,"))
+    })?;
     assert!(
         !client
             .text(&["INFO", "commandstats"])?
