@@ -134,6 +134,7 @@ pub fn admit(
         BeforeLock, ScriptCall(..)               => checks::callable_from_script(entry, frame);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::enabled(s, entry);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::authenticated(s, entry);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::room_for_key_lists(s, entry, frame);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::acl(s, w, entry, frame, Origin::Client);
         BeforeLock, ScriptCall(s, script)        => checks::script_acl(s, script, w, entry, frame);
         BeforeLock, ScriptCall(_, script)        => checks::script_may_write(script, entry);

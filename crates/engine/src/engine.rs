@@ -14,7 +14,7 @@ mod notify;
 mod output;
 mod pause;
 mod refusals;
-mod reserve;
+pub(crate) mod reserve;
 mod settings;
 
 pub use pause::PauseMode;
@@ -25,6 +25,7 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use holdfast_base_memory::budget::MemoryPool;
 use holdfast_base_net::tls::Tls;
 use holdfast_config::Config;
 use holdfast_replication_log::ReplicationLog;
@@ -143,6 +144,8 @@ pub struct Engine {
     eviction_low: Mutex<Option<EvictionLow>>,
     /// See [`Engine::defend_reserve`]. On the monotonic clock.
     short_of_pages_until_ms: std::sync::atomic::AtomicI64,
+    /// See [`Self::charge_key_lists`].
+    pub(crate) key_lists: MemoryPool,
 }
 
 // A derived implementation would format the whole server, and each crate with a trait object would compile it again.
@@ -228,6 +231,7 @@ impl Engine {
             write_stops: WriteStops::default(),
             eviction_low: Mutex::default(),
             short_of_pages_until_ms: Default::default(),
+            key_lists: MemoryPool::default(),
             config,
         };
         (Arc::new(engine), garbage)

@@ -167,11 +167,7 @@ impl CommandDecoder {
         scratch: &'f mut DecodeScratch,
         limits: &DecodeLimits,
     ) -> Result<Option<Frame<'f>>, ProtocolError> {
-        if let Some(partial) = &self.partial
-            && partial.is_complete()
-        {
-            self.recycle(scratch);
-        }
+        self.release_last_command(scratch);
         loop {
             if self.partial.is_none() {
                 match input.first() {
@@ -195,6 +191,16 @@ impl CommandDecoder {
             }
         }
         Ok(self.partial.as_deref().map(Partial::frame))
+    }
+
+    /// Frees the command that [`next`](Self::next) has returned last.
+    #[inline]
+    pub fn release_last_command(&mut self, scratch: &mut DecodeScratch) {
+        if let Some(partial) = &self.partial
+            && partial.is_complete()
+        {
+            self.recycle(scratch);
+        }
     }
 
     /// Finds up to `max` complete, well-formed multibulk commands at the start of `input`, without consuming them. This
@@ -244,9 +250,15 @@ impl CommandDecoder {
         self.partial.as_mut().and_then(|partial| partial.big_buf())
     }
 
-    /// Returns the number of bytes buffered for an incomplete command (`qbuf` in CLIENT LIST).
+    /// Returns the number of bytes buffered for an incomplete command.
     pub fn buffered(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| partial.buffered())
+    }
+
+    /// Returns the [buffered](Self::buffered) bytes plus the positions of the arguments, which for short arguments take
+    /// more memory than their text.
+    pub fn used_bytes(&self) -> usize {
+        self.partial.as_ref().map_or(0, |partial| partial.used_bytes())
     }
 
     /// Returns the bytes that the decoder's buffers occupy, including unused capacity.

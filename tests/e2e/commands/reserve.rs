@@ -2,8 +2,10 @@
 //! limit, and no key goes.
 
 use anyhow::{Result, ensure};
+use holdfast_tests::ask::number;
 use holdfast_tests::client::Client;
 use holdfast_tests::large_commands::{Contained, Layout, Plan};
+use holdfast_tests::wait::wait_until;
 
 /// Checks that a request is refused with an error that contains `limit`, and that the data and the servers are intact.
 fn assert_refused<A: AsRef<[u8]>>(servers: &Contained, words: &[A], limit: &str) -> Result<()> {
@@ -49,6 +51,7 @@ fn requests_that_exceed_a_container_are_refused() -> Result<()> {
         ]
         .concat(),
         words("COMMAND DOCS", "set", 500_000),
+        words("EXISTS", "a", 1_800_000),
         words("WATCH", "#", 700_000),
         words("SUBSCRIBE", "#", 700_000),
         words("BLPOP", "#", 700_000),
@@ -200,6 +203,36 @@ fn a_transaction_without_undo_stays_within_a_container() -> Result<()> {
     client.pipeline(&queue)?;
     ensure!(client.command("EXEC")?.lines().concat().contains("was skipped"));
     servers.assert_alive()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn many_large_requests_that_have_not_run_stay_within_a_container() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    run(
+        &mut servers.connect()?,
+        &words("CLIENT PAUSE 600000 WRITE", "", 0),
+    )?;
+    let incomplete = format!("*2000000\r\n{}", "$0\r\n\r\n".repeat(500_000));
+    let waiting = format!(
+        "*3\r\n$6\r\nLPUSHX\r\n$1\r\nl\r\n$5000000\r\n{}\r\n",
+        "x".repeat(5_000_000)
+    );
+    for (request, count) in [(incomplete, 15), (waiting, 70)] {
+        let admin = &mut servers.connect()?;
+        let evicted = number(admin, "stats", "evicted_clients")?;
+        let mut clients = (0..count)
+            .map(|_| servers.connect())
+            .collect::<Result<Vec<_>>>()?;
+        for client in &mut clients {
+            let _may_be_disconnected = client.send_raw(request.as_bytes());
+        }
+        wait_until("the clients exceed their share", || {
+            Ok(number(admin, "stats", "evicted_clients")? > evicted)
+        })?;
+    }
+    run(&mut servers.connect()?, &words("CLIENT UNPAUSE", "", 0))?;
+    servers.assert_unharmed()
 }
 
 #[test]

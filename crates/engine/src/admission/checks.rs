@@ -24,6 +24,7 @@ use crate::blocking::Waiter;
 use crate::client::flag;
 use crate::cold::command::{queued, read_values};
 use crate::engine::eviction::EvictionOutcome;
+use crate::engine::reserve::has_long_key_lists;
 use crate::locking::keys_of;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::import::RESERVE_DIVISOR;
@@ -68,6 +69,15 @@ pub(super) fn kept_names(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     };
     if frame.len() > MIN_SHARE_BYTES as usize / KEPT_NAME_BYTES && keeps_names() {
         room_for_names(frame.len())?;
+    }
+    Ok(())
+}
+
+/// Refuses a command with very many keys if the reserve has no room for the key lists of all such commands.
+#[inline(always)]
+pub(super) fn room_for_key_lists(session: &Session, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
+    if has_long_key_lists(entry, frame) && session.importing.is_none() {
+        request::check(session.engine.key_lists.bytes() as usize).map_err(|refused| refused.to_string())?;
     }
     Ok(())
 }

@@ -5,11 +5,13 @@
 
 use std::sync::atomic::Ordering;
 
-use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::budget::{MIN_SHARE_BYTES, MemoryCharge};
 use holdfast_base_memory::reserve::{self, Reserve, Share};
+use holdfast_resp::Frame;
 
 use super::Engine;
 use crate::memory;
+use crate::registry::{CommandEntry, KeyPlan};
 use crate::throttle::Cause;
 
 /// The highest automatic value of `command-memory-limit`.
@@ -18,7 +20,26 @@ const MAX_COMMAND_BYTES: u64 = 512 << 20;
 /// For this time after the process was large, the allocator keeps no unused pages.
 const SHORT_OF_PAGES_MS: i64 = 10_000;
 
+/// The memory that routing and locking take for each key of a command, in bytes.
+const LISTED_KEY_BYTES: u64 = 64;
+
+/// Returns `true` if the lists of a command's keys may take more memory than any request is allowed.
+#[inline(always)]
+pub(crate) fn has_long_key_lists(entry: &CommandEntry, frame: &Frame<'_>) -> bool {
+    frame.len() as u64 > MIN_SHARE_BYTES / LISTED_KEY_BYTES && entry.keys == KeyPlan::Specs
+}
+
 impl Engine {
+    /// Announces long lists of keys until the charge is dropped. They are built before a handler can be refused, and
+    /// possibly on all threads at once, so admission checks their sum.
+    pub(crate) fn charge_key_lists(&self, entry: &CommandEntry, frame: &Frame<'_>) -> Option<MemoryCharge> {
+        has_long_key_lists(entry, frame).then(|| {
+            let mut charge = self.key_lists.charge();
+            charge.set(frame.len() as u64 * LISTED_KEY_BYTES);
+            charge
+        })
+    }
+
     /// Returns the reserve for the current configuration.
     pub fn reserve(&self) -> Reserve {
         Reserve {

@@ -52,6 +52,14 @@ impl Session {
         }
     }
 
+    /// Publishes the size of the client's input: the waiting command, an incomplete one, and `unread_bytes` behind them.
+    #[inline]
+    pub fn note_input(&self, unread_bytes: usize) {
+        let waiting = self.delayed.as_ref().and_then(|delayed| delayed.frame.as_ref());
+        let bytes = waiting.map_or(0, |frame| frame.memory()) + self.decoder.used_bytes() + unread_bytes;
+        self.client.query_buffer.store(bytes, Ordering::Relaxed);
+    }
+
     /// Runs the waiting command again. `has_timed_out` is true if the timeout of its wait has passed.
     pub fn retry(&mut self, w: &mut Worker, has_timed_out: bool) -> Flow {
         if has_timed_out {

@@ -75,11 +75,10 @@ impl Session {
         if !matches!(flow, Flow::Wait(_)) {
             self.reads.clear();
         }
+        decoder.release_last_command(&mut scratch);
         self.decoder = decoder;
         w.scratch = scratch;
-        self.client
-            .query_buffer
-            .store(self.decoder.buffered(), Ordering::Relaxed);
+        self.note_input(0);
         flow
     }
 

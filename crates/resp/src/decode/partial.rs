@@ -98,6 +98,10 @@ impl Partial {
         self.line.len() + self.text.len() + self.big.len() + shared
     }
 
+    pub(super) fn used_bytes(&self) -> usize {
+        self.buffered() + self.slots.len() * size_of::<Slot>()
+    }
+
     pub(super) fn allocated(&self) -> usize {
         let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
         let slots = self.slots.capacity() * size_of::<Slot>();

@@ -316,8 +316,7 @@ impl Connection {
                 self.backlog.drain(..self.taken);
                 self.taken = 0;
             }
-            let held = self.backlog.len() - self.taken + self.session.decoder.buffered();
-            self.session.client.query_buffer.store(held, Ordering::Relaxed);
+            self.session.note_input(self.backlog.len() - self.taken);
         });
     }
 
@@ -398,8 +397,7 @@ impl Connection {
                     return Poll::Ready(());
                 }
                 Ok(_) => {
-                    let held = self.backlog.len() - self.taken + self.session.decoder.buffered();
-                    self.session.client.query_buffer.store(held, Ordering::Relaxed);
+                    self.session.note_input(self.backlog.len() - self.taken);
                     self.note_memory();
                 }
             }

@@ -128,6 +128,7 @@ impl Connection {
             let flow = self.session.retry(w, has_timed_out);
             self.send_reply(w, cx);
             self.follow(flow);
+            self.session.note_input(self.backlog.len() - self.taken);
             w.end_batch();
         });
         if matches!(
