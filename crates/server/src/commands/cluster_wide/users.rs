@@ -35,7 +35,10 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
     })
 }
 
-pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> ServerResult {
+pub(in super::super) fn delete(call: &mut Call<'_, '_>, mut names: Vec<Vec<u8>>) -> ServerResult {
+    // Each name takes a Raft commit.
+    names.sort_unstable();
+    names.dedup();
     let server = Arc::clone(call.server);
     later(call, Effect::RemovesRights, async move {
         let mut count = 0;
