@@ -27,8 +27,8 @@ pub trait ChangeListener: Debug + Send + Sync {
     /// [`Listeners::add_for_keys`].
     fn changed(&self, _context: &ChangeContext<'_, '_>, _keys: &[(u32, Box<[u8]>)]) {}
 
-    /// Returns `true` if [`Self::changed`] must be called before each tracked read inside a transaction or script.
-    /// Otherwise the listener gets those keys later.
+    /// Returns `true` if the listener must be called before each tracked read inside a transaction or script.
+    /// Otherwise it gets those changes later.
     fn tracks_reads(&self) -> bool {
         false
     }
@@ -53,6 +53,9 @@ pub struct ChangeContext<'a, 'k> {
     /// True if more changes can follow before the shards are unlocked. Except in a tracked read, all shards are then
     /// locked.
     pub is_partial: bool,
+    /// True if the transaction that has made the change may still be undone. Its keys are then reported again, but its
+    /// changes to databases are not.
+    pub may_be_undone: bool,
 }
 
 /// The occasion for reporting changes.
@@ -66,8 +69,14 @@ pub(crate) enum ReportPoint {
     TrackedRead,
 }
 
-/// For each listener, the number of the running transaction's changed keys that it has already received.
-pub(crate) type ReportedKeys = [usize; MAX_KEY_LISTENERS];
+/// The changes of the running transaction that listeners have already received.
+#[derive(Debug, Default)]
+pub(crate) struct Reported {
+    /// The number of keys, for each listener.
+    pub keys: [usize; MAX_KEY_LISTENERS],
+    /// The number of changes to databases, for the listeners that track reads.
+    pub databases: usize,
+}
 
 /// A reference count of the components that need [`ChangeListener::changed`]. Changed keys are collected only while the
 /// count is above zero, because collecting them costs an allocation per write.
@@ -134,9 +143,14 @@ impl Listeners {
         context: &ChangeContext<'_, '_>,
         point: ReportPoint,
         keys: &[(u32, Box<[u8]>)],
-        reported: &mut ReportedKeys,
+        reported: &mut Reported,
     ) {
-        for (listener, reported) in self.for_keys.iter().map_while(OnceLock::get).zip(reported) {
+        for (listener, reported) in self
+            .for_keys
+            .iter()
+            .map_while(OnceLock::get)
+            .zip(&mut reported.keys)
+        {
             if *reported < keys.len() && (point != ReportPoint::TrackedRead || listener.tracks_reads()) {
                 listener.changed(context, &keys[*reported..]);
                 *reported = keys.len();
@@ -144,9 +158,24 @@ impl Listeners {
         }
     }
 
-    pub(crate) fn report_databases(&self, context: &ChangeContext<'_, '_>, changes: &[DatabaseChange]) {
+    /// Passes each listener the `changes` that it has not received yet.
+    pub(crate) fn report_databases(
+        &self,
+        context: &ChangeContext<'_, '_>,
+        point: ReportPoint,
+        changes: &[DatabaseChange],
+        reported: &mut Reported,
+    ) {
         for listener in self.all.read().iter().filter_map(Weak::upgrade) {
-            listener.flushed(context, changes);
+            let new = match listener.tracks_reads() {
+                true => &changes[reported.databases..],
+                false if point == ReportPoint::TrackedRead => &[],
+                false => changes,
+            };
+            if !new.is_empty() {
+                listener.flushed(context, new);
+            }
         }
+        reported.databases = changes.len();
     }
 }

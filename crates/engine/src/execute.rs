@@ -36,7 +36,7 @@ use crate::admission::{Denial, Moment, Requester, admit};
 use crate::changes::ReportPoint;
 use crate::crash::{self, PanicPhase};
 use crate::registry::{CommandEntry, KeyPlan};
-use crate::worker::{Source, Transaction, Worker};
+use crate::worker::{CommittedParts, Source, Transaction, Worker};
 use crate::{blocking, cold, receipts};
 
 /// The caller's context for a data command.
@@ -293,6 +293,7 @@ fn log_with_receipt(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
 }
 
 /// Appends a server command to the replication log unchanged. Used for commands that change state outside the keyspace.
+/// If the command may run in a transaction, it must also call [`undo::on_undo`].
 pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
     let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
     w.counters.dirty += 1;
@@ -372,14 +373,27 @@ pub fn after_logging(w: &mut Worker, action: impl FnOnce(&mut Worker) + Send + '
     }
 }
 
-/// Logs and reports the writes that the running transaction has made before it changes the server's role. Its later
-/// writes form a new block in the log. The caller must be inside a [`Change`] that covers the transaction's shards.
+/// Commits what the running transaction, if any, has done so far. Call this at a step that cannot be undone, such as a change of
+/// the server's role. Later writes form a new block in the log, and only they can be undone. The caller must be inside a
+/// [`Change`] that covers the transaction's shards.
 pub fn split_transaction(w: &mut Worker, locked: &Locked<'_>) {
-    log_transaction(w);
-    w.command.transaction = Some(Transaction {
-        has_changed_role: true,
+    let Some(earlier) = &w.command.transaction else {
+        return;
+    };
+    let effects = &w.command.effects;
+    let mut rest = Transaction {
+        has_changed_role: earlier.has_changed_role,
+        frozen_time: earlier.frozen_time,
+        committed: CommittedParts {
+            parts: earlier.committed.parts + 1,
+            events: effects.events.len(),
+            ready_keys: effects.ready.len(),
+        },
         ..Transaction::default()
-    });
+    };
+    log_transaction(w);
+    rest.provisional = Some(Provisional::begin());
+    w.command.transaction = Some(rest);
     report_changes_now(w, locked);
 }
 

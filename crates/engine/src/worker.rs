@@ -152,7 +152,7 @@ pub struct RunningCommand {
     /// True inside a group of changes. See [`crate::execute::ChangeKind::Group`].
     pub(crate) in_group: bool,
     /// How many of `effects.touched` each listener has received.
-    pub(crate) reported_keys: crate::changes::ReportedKeys,
+    pub(crate) reported: crate::changes::Reported,
 }
 
 /// The circumstances in which commands run. Only [`Worker::with_context`] changes them, and it restores them.
@@ -237,6 +237,10 @@ pub struct Transaction {
     pub count: usize,
     /// See [`crate::execute::after_logging`].
     pub after_logging: Vec<DeferredAction>,
+    /// See [`crate::execute::undo::on_undo`].
+    pub on_undo: Vec<DeferredAction>,
+    /// See [`crate::execute::split_transaction`].
+    pub committed: CommittedParts,
     /// True if shutdown interrupted the transaction. None of its commands are logged, so that the server does not load
     /// a partial transaction after a restart.
     pub is_void: bool,
@@ -256,6 +260,17 @@ pub struct Transaction {
     pub provisional: Option<Provisional>,
     /// See [`RunningCommand::fail_transaction`].
     pub failure: Option<String>,
+}
+
+/// The earlier parts of a split transaction, which can no longer be undone.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommittedParts {
+    /// The number of parts.
+    pub parts: usize,
+    /// The number of their keyspace events, which have yet to be published.
+    pub(crate) events: usize,
+    /// The number of their keys whose blocked clients have yet to be served.
+    pub(crate) ready_keys: usize,
 }
 
 impl std::fmt::Debug for Transaction {

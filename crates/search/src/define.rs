@@ -161,6 +161,8 @@ fn commit(
                 None => execute::log_call(w, INDEXED_DB, args),
             }
             update.install(entries, BuildReason::Created);
+            let (keeper, entries) = (Arc::clone(&service.keeper), before.entries().clone());
+            execute::undo::on_undo(w, move |_| keeper.lock().install(entries, BuildReason::Loaded));
         }
         Ok(true)
     })

@@ -14,9 +14,12 @@ use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::client::flag;
 use holdfast_engine::definitions::{DefinitionKeeper, DefinitionLoad, GraphChunks};
+use holdfast_engine::execute::{self, undo};
 use holdfast_engine::wait::WaitReason;
+use holdfast_engine::worker::Worker;
 use holdfast_search_index::SavedGraphs;
 use holdfast_storage::effects::DatabaseChange;
+use holdfast_storage::keyspace::Locked;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use smallvec::SmallVec;
 
@@ -119,6 +122,32 @@ impl CatalogKeeper {
         }
     }
 
+    /// Applies the running transaction's writes to the catalog and its indexes, in a way that can be undone.
+    pub(crate) fn apply_writes_now(
+        self: &Arc<Self>,
+        w: &mut Worker,
+        locked: &Locked<'_>,
+        is_standalone: bool,
+    ) {
+        let pending = &w.command.effects.database_changes;
+        let has_flushed = pending.iter().any(empties);
+        if w.command.effects.journal.is_on() && (has_flushed || pending.iter().any(replaces)) {
+            let (keeper, entries) = (Arc::clone(self), self.catalog().entries().clone());
+            if has_flushed && is_standalone {
+                let (keeper, entries) = (Weak::clone(&self.this), entries.clone());
+                execute::after_logging(w, move |_| changes::drop_after_flush(&keeper, &entries));
+            }
+            undo::on_undo(w, move |_| {
+                let update = keeper.lock();
+                update.rebuild(match keeper.cluster.get() {
+                    Some(_) => update.current.entries().clone(),
+                    None => entries,
+                });
+            });
+        }
+        execute::report_changes_now(w, locked);
+    }
+
     /// Returns `true` if the indexed database was emptied or replaced after `index` was created.
     pub(crate) fn has_other_data_than(&self, index: &LiveIndex) -> bool {
         self.data_version.load(Relaxed) != index.data_version
@@ -217,19 +246,6 @@ impl ChangeListener for CatalogKeeper {
     }
 
     fn flushed(&self, context: &ChangeContext<'_, '_>, changes: &[DatabaseChange]) {
-        let empties = |change: &DatabaseChange| {
-            matches!(
-                change,
-                DatabaseChange::AllEmptied | DatabaseChange::Emptied(INDEXED_DB)
-            )
-        };
-        let replaces = |change: &DatabaseChange| {
-            use DatabaseChange::{AllReplaced, Swapped};
-            matches!(
-                change,
-                AllReplaced | Swapped(INDEXED_DB, _) | Swapped(_, INDEXED_DB)
-            )
-        };
         let mut update = self.lock();
         update.is_provisional = context.is_partial;
         if changes.iter().any(empties) && self.cluster.get().is_none() {
@@ -238,7 +254,8 @@ impl ChangeListener for CatalogKeeper {
             update.rebuild(update.current.entries().clone());
         }
         let client = context.clients.get(context.client_id);
-        if changes.iter().any(empties) && client.is_some_and(|client| client.has_flag(flag::STANDALONE)) {
+        let is_standalone = client.is_some_and(|client| client.has_flag(flag::STANDALONE));
+        if changes.iter().any(empties) && is_standalone && !context.may_be_undone {
             changes::drop_after_flush(&self.this, update.current.entries());
         }
     }
@@ -280,6 +297,23 @@ impl DefinitionKeeper for CatalogKeeper {
         }
         Ok(())
     }
+}
+
+/// Returns `true` if `change` empties the indexed database.
+fn empties(change: &DatabaseChange) -> bool {
+    matches!(
+        change,
+        DatabaseChange::AllEmptied | DatabaseChange::Emptied(INDEXED_DB)
+    )
+}
+
+/// Returns `true` if `change` gives the indexed database other keys.
+fn replaces(change: &DatabaseChange) -> bool {
+    use DatabaseChange::{AllReplaced, Swapped};
+    matches!(
+        change,
+        AllReplaced | Swapped(INDEXED_DB, _) | Swapped(_, INDEXED_DB)
+    )
 }
 
 /// Returns the indexes that `entries` describe. Takes unchanged indexes and existing documents from `reusable`.

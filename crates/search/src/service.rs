@@ -94,7 +94,8 @@ impl SearchService {
         request: &mut ServerRequest<'_, '_>,
     ) -> Result<Arc<SearchCatalog>, ServerError> {
         if let Some(locked) = &request.locked {
-            execute::report_changes_now(request.w, locked);
+            self.keeper
+                .apply_writes_now(request.w, locked, request.session.is_standalone);
         } else if request.w.source == Source::Clients {
             // A replayed command must not fail with BUSY, and no other transaction changes the catalog beside it.
             return Ok(self.keeper.settled_catalog(&self.engine)?);

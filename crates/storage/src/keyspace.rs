@@ -36,11 +36,10 @@ pub use versions::next_version;
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
 use crate::cold::ColdStore;
-use crate::effects::Garbage;
 use crate::encoding::prefetch::{PrefetchStage, prefetch};
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
-use crate::features::{DataFeatures, FeatureCounts};
+use crate::features::DataFeatures;
 use crate::field_expiry::NextExpiry;
 use crate::slot;
 use crate::snapshot::SnapshotCut;
@@ -222,21 +221,13 @@ impl Keyspace {
         }
     }
 
-    /// Empties one shard's part of a database and returns its key table.
-    pub(crate) fn take_table(&self, db: &mut Db, garbage: &mut Vec<Garbage>) -> KeyTable {
-        garbage.extend(db.copies.0.take().map(|copies| Garbage::table(*copies)));
-        let fields = std::mem::take(&mut db.fields);
-        self.timed_keys
-            .fetch_sub(fields.len() as isize, Ordering::Relaxed);
-        db.features = FeatureCounts::default();
-        db.protected = Default::default();
-        if let pairs @ 1.. = db.tags.pairs() {
-            /// Approximate memory of one pair in a `TagIndex`.
-            const PAIR_BYTES: usize = 48;
-            let tags = Box::new(std::mem::take(&mut db.tags));
-            garbage.push(Garbage::Other(tags, pairs * PAIR_BYTES));
-        }
-        std::mem::take(&mut db.table)
+    /// Replaces the keys in one shard's part of a database with those of `new`, and returns the old ones. The position of
+    /// a running snapshot stays.
+    pub(crate) fn replace_keys(&self, db: &mut Db, mut new: Db) -> Db {
+        let more = new.fields.len() as isize - db.fields.len() as isize;
+        self.timed_keys.fetch_add(more, Ordering::Relaxed);
+        (new.cut_db, new.unwalked) = (db.cut_db, db.unwalked);
+        std::mem::replace(db, new)
     }
 
     /// Returns the slot and hash of a key.

@@ -170,7 +170,7 @@ fn large_commands_on_values_from_disk_stay_within_a_container() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn long_names_and_scripts_without_undo_stay_within_a_container() -> Result<()> {
+fn long_names_and_scripts_with_a_swap_stay_within_a_container() -> Result<()> {
     let servers = Contained::start(Layout::Single)?;
     let (client, name) = (&mut servers.connect()?, "n".repeat(1 << 20));
     run(client, &words("CONFIG SET appendonly yes", "", 0))?;
@@ -186,12 +186,12 @@ fn long_names_and_scripts_without_undo_stay_within_a_container() -> Result<()> {
     run(client, &words("CONFIG SET appendonly no", "", 0))?;
     let script = "redis.call('SWAPDB', 3, 4) local s = string.rep('x', 5e4) for i = 1, 1e4 do redis.call('SET', i, s) end";
     ensure!(client.call(&["EVAL", script, "0"])?.is_error());
-    servers.assert_alive()
+    servers.assert_unharmed()
 }
 
 #[test]
 #[ignore = "needs root"]
-fn a_transaction_without_undo_stays_within_a_container() -> Result<()> {
+fn a_transaction_with_a_swap_stays_within_a_container() -> Result<()> {
     let servers = Contained::start(Layout::Single)?;
     let mut queue = vec![
         words("MULTI", "", 0),
@@ -201,8 +201,8 @@ fn a_transaction_without_undo_stays_within_a_container() -> Result<()> {
     queue.extend((0..10_000).map(|n| words(&format!("BITOP NOT k{n} a"), "", 0)));
     let client = &mut servers.connect()?;
     client.pipeline(&queue)?;
-    ensure!(client.command("EXEC")?.lines().concat().contains("was skipped"));
-    servers.assert_alive()
+    ensure!(client.command("EXEC")?.is_error_among(&["EXECABORT"]));
+    servers.assert_unharmed()
 }
 
 #[test]

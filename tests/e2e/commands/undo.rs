@@ -64,8 +64,8 @@ fn undo_random_transactions(options: Options, seed: u64) -> Result<()> {
     let families = [
         Strings, Lists, Hashes, Sets, SortedSets, Streams, Arrays, Bitmaps, Sketches, Geo, Generic,
     ];
-    // Expiry would change the digest, and the others cannot be undone or change the connection.
-    let excluded = "FLUSHALL FLUSHDB SWAPDB MULTI EXEC DISCARD WATCH RESET HELLO SELECT DEBUG CONFIG CLIENT";
+    // These commands change the connection or the server.
+    let excluded = "MULTI EXEC DISCARD WATCH RESET HELLO SELECT DEBUG CONFIG CLIENT";
     let is_data_command = |words: &Vec<Vec<u8>>| {
         let name = String::from_utf8_lossy(&words[0]).to_uppercase();
         !excluded.split(' ').any(|other| other == name) && !name.starts_with('B') | name.starts_with("BIT")
@@ -83,7 +83,11 @@ fn undo_random_transactions(options: Options, seed: u64) -> Result<()> {
         if round % 50 == 25 {
             client.command("BGSAVE")?;
         }
-        assert_undone(&mut client, &Vec::from_iter(stream.by_ref().take(1 + round % 30)))?;
+        let mut undone = Vec::from_iter(stream.by_ref().take(1 + round % 30));
+        if let Some(line) = ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"].get(round % 7) {
+            undone.insert(undone.len() / 2, split(line)?);
+        }
+        assert_undone(&mut client, &undone)?;
     }
     wait_for_sync(&primary, &replica)?;
     assert_same(&primary, &replica)?;
@@ -144,15 +148,18 @@ fn every_kind_of_change_is_undone() -> Result<()> {
         "FT.SUGADD s word 2 PAYLOAD p; FT.SUGADD s other 1; JSON.DEL j $[0]; RENAME j k; JSON.SET k $[0][0] 7; DEL k",
         "TS.ADD t 100 2; TS.ALTER t LABELS c d; DEL t",
         "PERSIST e; BLESS SET e NONE; SELECT 2; SET x 1; PUBLISH channel message",
+        "HSET h t blue; FLUSHALL; SET h 1; SWAPDB 0 1; RPUSH h 1; FLUSHDB",
+        "DEL e; CONFIG RESETSTAT; DEBUG SLEEP 0",
+        "FLUSHALL; FT.CREATE i SCHEMA other TEXT; HSET h other 1",
+        "SWAPDB 0 1; FT.SEARCH i *",
+        "FT.ALTER i SCHEMA ADD u NUMERIC; FT.CREATE second SCHEMA t TAG",
+        "FT.DROPINDEX i DD",
     ] {
         assert_undone(&mut client, &commands(lines)?)?;
+        let found = ask::text(&mut client, "FT.SEARCH i @t:{red} NOCONTENT TIMEOUT 60000")?;
+        assert_eq!(found.matches('h').count(), 1, "{lines}: {found}");
     }
-    assert_eq!(
-        ask::text(&mut client, "FT.SEARCH i @t:{red} NOCONTENT")?
-            .matches('h')
-            .count(),
-        1
-    );
+    assert!(!ask::text(&mut client, "FT._LIST")?.contains("second"));
     assert!(ask::text(&mut client, "TS.QUERYINDEX a=b")?.contains('t'));
     assert!(ask::text(&mut client, "BLESS GET e")?.contains("NO-EVICT"));
     assert!(client.command("TTL e")?.integer() > Some(9000));
@@ -258,32 +265,84 @@ fn a_script_that_meets_a_limit_is_undone_and_publishes_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_request_that_cannot_be_undone_writes_nothing_after_a_limit() -> Result<()> {
+fn changes_to_functions_and_a_flush_in_a_script_are_undone() -> Result<()> {
     let (_server, mut client) = start(Options::new())?;
-    run(&mut client, "RPUSH jobs a b")?;
-    for step in ["SWAPDB 1 2", "CONFIG RESETSTAT", "HELLO 2"] {
-        client.pipeline(&commands(&format!(
-            "MULTI; {step}; {TOO_LARGE}; DEL jobs; LLEN jobs"
-        ))?)?;
-        let reply = format!("{:?}", client.command("EXEC")?);
-        ensure!(
-            reply.contains("was skipped") && reply.ends_with(":2"),
-            "{step}: {reply}"
-        );
-    }
-    for failure in [
-        "redis.pcall('CMS.INITBYDIM', 'sketch', 1000000, 5)",
-        "pcall(string.rep, 'x', 1e8)",
-    ] {
-        let script = format!("redis.call('SWAPDB', 1, 2) {failure} redis.call('DEL', 'jobs')");
-        let reply = format!("{:?}", client.call(&["EVAL", &script, "0"])?);
-        ensure!(
-            reply.contains("memory-limit") && reply.contains("are kept"),
-            "{reply}"
-        );
-    }
+    let load = |n| {
+        format!(r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() return {n} end)""##)
+    };
+    run(
+        &mut client,
+        &format!("RPUSH jobs a b; FT.CREATE i SCHEMA t TAG; {}", load(1)),
+    )?;
+    assert_undone(
+        &mut client,
+        &commands(&format!("LPOP jobs; FUNCTION FLUSH; {}; FCALL f 0", load(2)))?,
+    )?;
+    assert_eq!(client.command("FCALL f 0")?.integer(), Some(1));
+
+    // A tracked read reports the flush early, but not to the indexes.
+    run(&mut client, "CLIENT TRACKING ON")?;
+    let script = "redis.call('FLUSHALL') redis.call('GET', 'k') pcall(string.rep, 'x', 1e8)";
+    ensure!(client.call(&["EVAL", script, "0"])?.is_error());
     assert_eq!(client.command("LLEN jobs")?.integer(), Some(2));
+    run(&mut client, "FT.INFO i")
+}
+
+#[test]
+fn a_snapshot_is_complete_after_undone_and_committed_flushes() -> Result<()> {
+    let options = Options::new()
+        .directive("save", "")
+        .directive("rdb-key-save-delay", "2000");
+    let (_server, mut client) = start(options)?;
+    let fill = "for i = 1, 20000 do redis.call('SET', i, i) redis.call('SADD', 'set', 'm' .. i) end";
+    client.call(&["EVAL", fill, "0"])?;
+    let before = ask::digest(&mut client)?;
+    run(&mut client, "BGSAVE")?;
+    let changes = "SREM set m1; SET 1 new; SWAPDB 0 1; SELECT 1; FLUSHDB; SADD set new";
+    assert_undone(&mut client, &commands(changes)?)?;
+    run(&mut client, &format!("MULTI; {changes}; EXEC"))?;
+    assert_eq!(ask::persistence(&mut client, "rdb_bgsave_in_progress")?, "1");
+    run(&mut client, "CONFIG SET rdb-key-save-delay 0")?;
+    wait_until("the save has ended", || {
+        Ok(ask::persistence(&mut client, "rdb_bgsave_in_progress")? == "0")
+    })?;
+    run(&mut client, "DEBUG RELOAD NOSAVE")?;
+    assert_eq!(ask::digest(&mut client)?, before);
     Ok(())
+}
+
+#[test]
+fn an_undone_change_of_the_protocol_or_of_subscriptions_closes_the_connection() -> Result<()> {
+    let (server, mut other) = start(Options::new())?;
+    run(&mut other, "RPUSH jobs a b")?;
+    for step in ["HELLO 3", "SUBSCRIBE channel", "UNSUBSCRIBE"] {
+        let mut client = server.connect()?;
+        client.pipeline(&commands(&format!("MULTI; LPOP jobs; {step}; {TOO_LARGE}"))?)?;
+        ensure!(client.command("EXEC")?.is_error_among(&["EXECABORT"]), "{step}");
+        ensure!(client.command("PING").is_err(), "{step}");
+        assert_eq!(other.command("LLEN jobs")?.integer(), Some(2));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_reload_commits_the_commands_before_it_and_their_replies_arrive() -> Result<()> {
+    let ((primary, mut client), (replica, _)) = (start(Options::new())?, start(Options::new())?);
+    follow(&replica, primary.address())?;
+    run(&mut client, "RPUSH jobs first second")?;
+    wait_for_sync(&primary, &replica)?;
+    run(
+        &mut client,
+        &format!("MULTI; LPOP jobs; DEBUG RELOAD; LPOP jobs; {TOO_LARGE}; DEL jobs"),
+    )?;
+    let reply = format!("{:?}", client.command("EXEC")?);
+    ensure!(
+        reply.contains("first") && reply.matches("EXECABORT").count() == 3,
+        "{reply}"
+    );
+    assert_eq!(client.command("LLEN jobs")?.integer(), Some(1));
+    wait_for_sync(&primary, &replica)?;
+    assert_same(&primary, &replica)
 }
 
 #[test]
@@ -356,4 +415,29 @@ fn a_pop_whose_reply_is_too_large_loses_nothing() -> Result<()> {
         ensure!(ask::digest(client)? == before, "{pop}");
     }
     servers.assert_unharmed()
+}
+
+#[test]
+fn an_undone_migrate_leaves_no_copy() -> Result<()> {
+    let ((_source, mut client), (target, mut other)) = (start(Options::new())?, start(Options::new())?);
+    run(&mut client, "RPUSH jobs a b")?;
+    let (ip, port) = (target.address().ip(), target.address().port());
+    assert_undone(
+        &mut client,
+        &commands(&format!("LPOP jobs; MIGRATE {ip} {port} jobs 0 60000"))?,
+    )?;
+    ensure!(ask::text(&mut other, "INFO commandstats")?.contains("cmdstat_restore"));
+    assert_eq!(other.command("DBSIZE")?.integer(), Some(0));
+    Ok(())
+}
+
+#[test]
+fn flushed_keys_make_room_within_their_transaction() -> Result<()> {
+    let (_server, mut client) = start(Options::new().directive("maxmemory", "3mb"))?;
+    run(
+        &mut client,
+        "SETRANGE old 2000000 x; MULTI; FLUSHALL; SETRANGE new 2000000 x; EVAL \"redis.call('SET', 'k', 1)\" 0; EXEC",
+    )?;
+    assert_eq!(client.command("EXISTS k")?.integer(), Some(1));
+    Ok(())
 }

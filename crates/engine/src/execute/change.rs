@@ -157,17 +157,26 @@ pub(super) fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u
         row: w.id,
         memory_limit_bytes: w.engine.command_memory_limit(),
         is_partial: point != ReportPoint::End || !w.command.effects.database_changes.is_empty(),
+        may_be_undone: w.command.effects.journal.is_on(),
     };
     let (listeners, effects) = (&w.engine.listeners, &mut w.command.effects);
     if !effects.touched.is_empty() {
-        listeners.report_keys(&context, point, &effects.touched, &mut w.command.reported_keys);
+        listeners.report_keys(&context, point, &effects.touched, &mut w.command.reported);
         if point != ReportPoint::TrackedRead {
             effects.touched.clear();
-            w.command.reported_keys = Default::default();
+            w.command.reported.keys = Default::default();
         }
     }
     if !effects.database_changes.is_empty() {
-        listeners.report_databases(&context, &effects.database_changes);
-        effects.database_changes.clear();
+        listeners.report_databases(
+            &context,
+            point,
+            &effects.database_changes,
+            &mut w.command.reported,
+        );
+        if point != ReportPoint::TrackedRead {
+            effects.database_changes.clear();
+            w.command.reported.databases = 0;
+        }
     }
 }

@@ -6,15 +6,12 @@
 use holdfast_base_memory::request;
 use holdfast_base_memory::request::Refused;
 use holdfast_commands::error::CmdError;
-use holdfast_commands::spec::Flags;
 use holdfast_resp::ReplyMark;
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::keyspace::ShardSet;
 
-use crate::observe;
-use crate::registry::CommandEntry;
 use crate::worker::{Source, Worker};
 
 /// Makes a client's running transaction one that [`undo`] can end. Its messages then wait until it has committed.
@@ -27,18 +24,6 @@ pub fn begin(w: &mut Worker) {
 /// Returns `false` if the running commands have already taken effect on another server, or before a restart.
 fn is_refusable(w: &Worker) -> bool {
     w.source == Source::Clients && !w.command.context().imports_slots
-}
-
-/// Checks that a transaction which flushes or swaps a database has room for its data and its log. `queue_bytes` is the
-/// size of its commands.
-///
-/// # Errors
-/// Fails if the transaction should not start, because it could not be undone when it meets the limit.
-pub fn check_room_without_undo(w: &Worker, queue_bytes: usize) -> Result<(), Refused> {
-    match is_refusable(w) {
-        true => request::check(2 * queue_bytes),
-        false => Ok(()),
-    }
 }
 
 pub(crate) fn begin_for_any_source(w: &mut Worker) {
@@ -55,21 +40,6 @@ pub fn failure(w: &mut Worker) -> Option<&str> {
     if !w.command.effects.journal.is_on() {
         return None;
     }
-    first_failure(w)
-}
-
-/// Like [`failure`], for a transaction that cannot be undone. It must then stop, because a later write could delete what
-/// has not been read, or exhaust the memory.
-#[inline]
-pub fn failure_without_undo(w: &mut Worker) -> Option<&str> {
-    if w.command.effects.journal.is_on() || !is_refusable(w) {
-        return None;
-    }
-    first_failure(w)
-}
-
-#[inline(always)]
-fn first_failure(w: &mut Worker) -> Option<&str> {
     // The journal and the commands that wait to be logged belong to the request too.
     if let Some(refused) = w.reply.refusal().or_else(|| request::check(0).err()) {
         w.command.fail_transaction(&refused.to_string());
@@ -77,13 +47,13 @@ fn first_failure(w: &mut Worker) -> Option<&str> {
     w.command.transaction.as_ref()?.failure.as_deref()
 }
 
-/// Ends the journal before a server command whose effects could not be undone.
-pub(crate) fn before_server_command(w: &mut Worker, entry: &CommandEntry) {
-    // An administrative command may save or replace the data, and a subscription has replies of its own.
-    let subscribes = entry.is(Flags::PUBSUB) && entry.is(Flags::NOSCRIPT);
-    let is_final = entry.is(Flags::ADMIN) || subscribes || entry.may_replicate();
-    if is_final && !observe::runs_script(entry) && !entry.is(Flags::PUBLISHES) && !w.command.is_tentative() {
-        w.command.effects.keep_changes();
+/// Calls `action` if the running transaction is undone, after its keys have been restored. Use this for saved state outside the
+/// keyspace, such as function libraries. Later actions run first.
+pub fn on_undo(w: &mut Worker, action: impl FnOnce(&mut Worker) + Send + 'static) {
+    if let Some(transaction) = &mut w.command.transaction
+        && w.command.effects.journal.is_on()
+    {
+        transaction.on_undo.push(Box::new(action));
     }
 }
 
@@ -91,11 +61,18 @@ pub(crate) fn before_server_command(w: &mut Worker, entry: &CommandEntry) {
 pub fn undo(w: &mut Worker, locked: &mut Locked<'_>) {
     let transaction = w.command.transaction.as_mut().map(std::mem::take);
     restore(w, locked);
-    w.command.effects.events.clear();
-    w.command.effects.ready.clear();
-    w.command.has_written = false;
+    let committed = transaction
+        .as_ref()
+        .map(|transaction| transaction.committed)
+        .unwrap_or_default();
+    w.command.effects.events.truncate(committed.events);
+    w.command.effects.ready.truncate(committed.ready_keys);
+    w.command.effects.database_changes.clear();
+    w.command.reported.databases = 0;
+    w.command.has_written &= committed.parts > 0;
     if let Some(transaction) = transaction {
         w.counters.dirty = w.counters.dirty.min(transaction.dirty_before);
+        transaction.on_undo.into_iter().rev().for_each(|action| action(w));
     }
 }
 

@@ -138,7 +138,7 @@ impl ScriptHost<'_, '_> {
                     && entry.is(Flags::WRITE)
                     && needs_all_shards(entry.spec, &frame)
                 {
-                    self.give_up_undo()?;
+                    self.take_whole_node()?;
                 }
                 let caller = Caller {
                     db: self.session.db,
@@ -157,7 +157,7 @@ impl ScriptHost<'_, '_> {
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
                 if self.w.command.is_tentative() && entry.may_replicate() && !entry.is(Flags::PUBLISHES) {
-                    self.give_up_undo()?;
+                    self.take_whole_node()?;
                 }
                 self.seen.has_output |= !entry.is(Flags::REPEATABLE);
                 let messages = self.pending_messages();
@@ -258,9 +258,9 @@ impl ScriptHost<'_, '_> {
         Refusal::Stop
     }
 
-    /// Prepares for a command that cannot be undone. No conflict may follow, so no key may be held or on another node.
+    /// Prepares for a command that may change any key. No key may be held or on another node.
     #[cold]
-    fn give_up_undo(&mut self) -> Result<(), Refusal> {
+    fn take_whole_node(&mut self) -> Result<(), Refusal> {
         self.ensure_all_locked()?;
         if self.session.sees_other_nodes(self.w) {
             return Err(self.restart_after(Redirect::CrossSlot.into()));
@@ -280,7 +280,6 @@ impl ScriptHost<'_, '_> {
         if let Some(transaction) = &mut self.w.command.transaction {
             transaction.is_tentative = false;
         }
-        self.w.command.effects.keep_changes();
         Ok(())
     }
 
@@ -475,14 +474,7 @@ impl ScriptHost<'_, '_> {
 
     /// Returns the reply for a script that must stop, because it has met an error that Redis cannot give.
     pub(super) fn failure(&mut self) -> Option<String> {
-        if let Some(error) = undo::failure(self.w) {
-            return Some(error.to_owned());
-        }
-        if !self.state.may_write {
-            return None;
-        }
-        undo::failure_without_undo(self.w)
-            .map(|error| format!("{error}. The writes of the script so far are kept."))
+        undo::failure(self.w).map(str::to_owned)
     }
 
     fn error(&mut self, text: &str) {

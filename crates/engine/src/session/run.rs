@@ -18,7 +18,6 @@ use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
 use crate::execute::record::{self, CommandEnd};
-use crate::execute::undo;
 use crate::execute::{self, Caller, Suspension};
 use crate::locking::{self, LockFailure};
 use crate::observe;
@@ -414,9 +413,6 @@ impl Session {
         };
         record::feed_monitors_early(w, &ended);
         let (is_nested, was_truncated) = (locked.is_some(), w.reply.is_truncated());
-        if is_nested {
-            undo::before_server_command(w, entry);
-        }
         let commands = self.runner.clone();
         let run = |w: &mut Worker| {
             let request = ServerRequest {

@@ -258,21 +258,15 @@ pub fn commit(w: &mut Worker, locked: &mut Locked<'_>, commit: &mut Commit<'_>) 
     }
     let (mut effects, mut logged) = (std::mem::take(&mut w.command.effects), Vec::new());
     let event_mask = std::mem::take(&mut effects.event_mask);
-    let mut has_flushed = false;
     for &command in &commit.commands {
         let reply = &mut Reply::default();
         let result = call(w, locked, &mut effects, command, OnExpired::Ignore, reply);
         settle(w, locked, &mut effects, command);
         match result {
-            Ok(_) => has_flushed |= command.entry.uses_all_keys(),
+            Ok(_) => {}
             Err(CmdError::Cold(WarmError::Failed(error)))
                 if w.command.is_tentative() && !w.engine.config.tier_skip_unreadable() =>
             {
-                // This aborts the process before it has logged anything, so the next primary applies the whole part.
-                assert!(
-                    !has_flushed,
-                    "cannot finish or undo a transaction with a flush: {error}"
-                );
                 (effects.dirty, effects.hits, effects.misses, effects.event_mask) = (0, 0, 0, event_mask);
                 w.command.effects = effects;
                 undo(w, locked);
@@ -332,7 +326,7 @@ pub fn begin(w: &mut Worker) {
 pub fn undo(w: &mut Worker, locked: &mut Locked<'_>) {
     undo::undo(w, locked);
     w.command.effects.touched.clear();
-    w.command.reported_keys = Default::default();
+    w.command.reported = Default::default();
 }
 
 /// Calls a handler, and discards what it has recorded.

@@ -261,7 +261,7 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     // Migrate synchronously if the command runs inside EXEC or a script.
     if call.locked.is_some() {
         let _key_move = moves.as_ref().map(KeyMoves::begin_now);
-        return call.with_all(|locked, w| migrate_blocking(&plan, locked, w));
+        return call.with_all(|locked, w| migrate_blocking(plan, locked, w));
     }
     let transfer = match BackgroundMigrate::begin(Arc::clone(&server), plan, call.w) {
         Err(MigrateError::Held) => {
@@ -403,8 +403,8 @@ async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool, re
     }
 }
 
-fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker) -> ServerResult {
-    let dumps = check_and_serialize(plan, locked, w).map_err(ServerError::new)?;
+fn migrate_blocking(plan: MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker) -> ServerResult {
+    let dumps = check_and_serialize(&plan, locked, w).map_err(ServerError::new)?;
     if dumps.is_empty() {
         return no_key(&mut w.reply);
     }
@@ -414,9 +414,18 @@ fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Work
         .collect();
     let removable = removable.ok_or_else(|| ServerError::new(MigrateError::Held))?;
     let replicas = plan.required_replicas().map_err(ServerError::new)?;
-    let sent = send_blocking(plan, &dumps, replicas)?;
+    let sent = send_blocking(&plan, &dumps, replicas)?;
     let keys: Vec<_> = sent.arrived.iter().map(|&i| removable[i]).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
+    // If the keys return, their copies must go. A key that is deleted here later would otherwise come back.
+    let copies: Vec<_> = sent.arrived.iter().map(|&i| dumps[i].deletion()).collect();
+    execute::undo::on_undo(w, move |_| {
+        if !copies.is_empty()
+            && !send_blocking(&plan, &copies, 0).is_ok_and(|sent| sent.arrived.len() == copies.len())
+        {
+            tracing::warn!("An undone MIGRATE may have left copies on its target. Repeat it with REPLACE");
+        }
+    });
     match sent.refused.or(sent.ended.err()) {
         None => {
             w.reply.ok();

@@ -140,4 +140,7 @@ fn log_pending_writes(call: &mut Call<'_, '_>) {
     if call.w.command.transaction.is_some() {
         call.with_all(|all, w| execute::split_transaction(w, all));
     }
+    if let Some(transaction) = &mut call.w.command.transaction {
+        transaction.has_changed_role = true;
+    }
 }

@@ -15,11 +15,13 @@ use holdfast_engine::client::flag;
 use holdfast_engine::execute::undo;
 use holdfast_engine::execute::{self, Caller, Change, ChangeKind, record};
 use holdfast_engine::locking;
-use holdfast_engine::registry::Run;
+use holdfast_engine::registry::{CommandEntry, Run};
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::{Flow, Multi};
 use holdfast_engine::transactions::tentative;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_engine::worker::Worker;
+use holdfast_resp::{Frame, ReplyMark};
+use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster};
 use crate::commands::Action;
@@ -149,9 +151,6 @@ fn unwatch(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     call.ok()
 }
 
-/// Ends the reply to a write that follows a failure in a transaction that cannot be undone.
-const WRITE_SKIPPED: &str = "This command was skipped. The earlier writes of the transaction are kept";
-
 fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let Some(multi) = call.session.multi.take() else {
         return Err(ServerError::new("ERR EXEC without MULTI"));
@@ -166,18 +165,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if !call.session.is_standalone && cluster::takes(&server, &multi.queue) {
         return cluster::run_queue(call, multi.queue);
     }
-    if multi
-        .queue
-        .iter()
-        .any(|(entry, _)| entry.uses_all_keys() && entry.is(Flags::WRITE))
-        && let Err(refused) = undo::check_room_without_undo(call.w, multi.memory)
-    {
-        call.session.discard();
-        return Err(ServerError(format!(
-            "EXECABORT Transaction discarded because of: {refused}"
-        )));
-    }
-    let (mut flow, mut failure) = (Flow::Continue, None);
+    let mut result = Ok(Flow::Continue);
     let changes_delivery = multi
         .queue
         .iter()
@@ -219,86 +207,26 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             call.w.reply.null_array();
         } else {
             let change = Change::begin(call.w, ChangeKind::Transaction);
-            let (mark, db, was_truncated) =
-                (call.w.reply.mark(), call.session.db, call.w.reply.is_truncated());
-            call.w.reply.array(multi.queue.len());
-            let last_write = multi.queue.iter().rposition(|(entry, _)| entry.may_replicate());
-            // Replies that a change of the protocol or of subscriptions has caused cannot be taken back.
-            if slots::is_tentative(call.session, call.w, &multi.queue) {
-                tentative::begin(call.w);
-            } else if last_write.is_some() && !changes_delivery && !was_truncated {
-                undo::begin(call.w);
-            }
-            let mut skipped_write: Option<String> = None;
-            for (index, (entry, owned)) in multi.queue.iter().enumerate() {
-                if let Some(error) = &skipped_write
-                    && entry.may_replicate()
-                {
+            let mark = call.w.reply.mark();
+            let end = run_queue(call, &multi, &mut locked);
+            change.commit(call.w, &mut locked);
+            let is_committed = matches!(end, QueueEnd::Answered(_));
+            result = match end {
+                QueueEnd::Answered(flow) => Ok(flow),
+                QueueEnd::Failed { error, must_close } if must_close => {
                     call.session.reject(call.w, error);
-                    continue;
+                    Ok(Flow::Close)
                 }
-                let Some(frame) = owned.frame() else { continue };
-                let args = Args::new(&frame);
-                let requester = Requester::Queued(call.session);
-                if let Err(denial) = admit(Moment::Locked(&locked), requester, call.w, entry, &frame) {
-                    denial.reply(call.w);
-                    continue;
-                }
-                match entry.run {
-                    Run::Data(handler) => {
-                        let caller = Caller {
-                            db: call.session.db,
-                            may_block: false,
-                            may_wait_for_disk: false,
-                            no_touch: call.session.client.has_flag(flag::NO_TOUCH),
-                            known: &[],
-                        };
-                        execute::run_locked(call.w, &caller, entry, handler, args, &mut locked);
-                    }
-                    Run::Server(handler) => {
-                        if let Some(transaction) = &mut call.w.command.transaction {
-                            transaction.may_write_later = last_write > Some(index);
-                        }
-                        match call
-                            .session
-                            .run_server(entry, handler, args, call.w, Some(&mut locked))
-                        {
-                            Flow::Continue => {}
-                            other => flow = other,
-                        }
-                    }
-                    Run::Container => call.w.reply.error("ERR a command without its subcommand"),
-                }
-                if call
-                    .w
-                    .command
-                    .transaction
-                    .as_ref()
-                    .is_some_and(|transaction| transaction.has_conflict)
-                {
-                    tentative::undo(call.w, &mut locked);
-                    change.commit(call.w, &mut locked);
-                    call.w.reply.truncate_to(mark);
+                QueueEnd::Failed { error, .. } => Err(ServerError(error)),
+                QueueEnd::Conflict => {
                     call.session.multi = Some(multi);
                     let spans = call.session.wait_after(&Redirect::CrossSlot.into());
                     return Ok(Flow::Wait(
                         spans.expect("only the standalone port runs a tentative EXEC"),
                     ));
                 }
-                if let Some(error) = undo::failure(call.w) {
-                    failure = Some(format!("EXECABORT Transaction discarded because of: {error}"));
-                    undo::undo(call.w, &mut locked);
-                    call.w.reply.abandon(mark);
-                    call.session.select(db);
-                    break;
-                }
-                if last_write > Some(index) && !was_truncated && skipped_write.is_none() {
-                    skipped_write =
-                        undo::failure_without_undo(call.w).map(|error| format!("{error}. {WRITE_SKIPPED}"));
-                }
-            }
-            change.commit(call.w, &mut locked);
-            if failure.is_none()
+            };
+            if is_committed
                 && call.w.router.is_some()
                 && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty())
             {
@@ -309,7 +237,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         }
     }
-    if changes_delivery {
+    if changes_delivery && result.is_ok() {
         // Deliver pending push messages before the EXEC reply. Skip this with CLIENT TRACKING, because a message may
         // invalidate a key that EXEC has read. If that message arrived first, the client would cache the stale value
         // from the reply.
@@ -318,7 +246,147 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
     }
     call.session.discard();
-    failure.map_or(Ok(flow), |text| Err(ServerError(text)))
+    result
+}
+
+/// How the queued commands have ended.
+enum QueueEnd {
+    /// Each has a reply.
+    Answered(Flow),
+    /// They were undone, because a script has met a key that is held or on another node.
+    Conflict,
+    /// They were undone because of this error, which Redis cannot give (ADR 0086).
+    Failed { error: String, must_close: bool },
+}
+
+/// Runs the queued commands, and writes their replies.
+fn run_queue(call: &mut Call<'_, '_>, multi: &Multi, locked: &mut Locked<'_>) -> QueueEnd {
+    let queue = &multi.queue;
+    let last_write = queue.iter().rposition(|(entry, _)| entry.may_replicate());
+    let changes_subscriptions =
+        |entry: &CommandEntry| entry.is(Flags::PUBSUB) && entry.is(Flags::SETS_CONNECTION);
+    let first_delivery_change = queue
+        .iter()
+        .position(|(entry, _)| entry.is(Flags::CHANGES_DELIVERY) || changes_subscriptions(entry));
+    // A delayed message could reach this client although it has subscribed later, or miss it.
+    let publishes_at_once = first_delivery_change.is_some()
+        && (call.session.subscriptions() > 0 || queue.iter().any(|(entry, _)| changes_subscriptions(entry)));
+    let begin_journal = |w: &mut Worker| {
+        if last_write.is_some() {
+            undo::begin(w);
+        }
+        if publishes_at_once && let Some(transaction) = &mut w.command.transaction {
+            transaction.delays_messages = false;
+        }
+    };
+    match slots::is_tentative(call.session, call.w, queue) {
+        true => tentative::begin(call.w),
+        false => begin_journal(call.w),
+    }
+    let (mut flow, mut parts) = (Flow::Continue, 0);
+    let mut savepoint = Savepoint::before(0, call);
+    call.w.reply.array(queue.len());
+    for (index, (entry, owned)) in queue.iter().enumerate() {
+        let Some(frame) = owned.frame() else { continue };
+        match run_queued(call, entry, &frame, last_write > Some(index), locked) {
+            Flow::Continue => {}
+            other => flow = other,
+        }
+        let transaction = call.w.command.transaction.as_ref().expect("EXEC has begun one");
+        if transaction.has_conflict {
+            tentative::undo(call.w, locked);
+            call.w.reply.truncate_to(savepoint.reply);
+            return QueueEnd::Conflict;
+        }
+        if transaction.committed.parts != parts {
+            (parts, savepoint) = (transaction.committed.parts, Savepoint::before(index + 1, call));
+            begin_journal(call.w);
+        } else if let Some(error) = undo::failure(call.w).map(str::to_owned) {
+            // The client could not know which protocol and subscriptions it has now.
+            let must_close =
+                first_delivery_change.is_some_and(|first| first <= index) || matches!(flow, Flow::Close);
+            undo::undo(call.w, locked);
+            return savepoint.restore(call, queue.len(), &error, must_close);
+        }
+    }
+    QueueEnd::Answered(flow)
+}
+
+#[inline]
+fn run_queued(
+    call: &mut Call<'_, '_>,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+    may_write_later: bool,
+    locked: &mut Locked<'_>,
+) -> Flow {
+    let requester = Requester::Queued(call.session);
+    if let Err(denial) = admit(Moment::Locked(locked), requester, call.w, entry, frame) {
+        denial.reply(call.w);
+        return Flow::Continue;
+    }
+    let args = Args::new(frame);
+    match entry.run {
+        Run::Data(handler) => {
+            let caller = Caller {
+                db: call.session.db,
+                may_block: false,
+                may_wait_for_disk: false,
+                no_touch: call.session.client.has_flag(flag::NO_TOUCH),
+                known: &[],
+            };
+            execute::run_locked(call.w, &caller, entry, handler, args, locked);
+        }
+        Run::Server(handler) => {
+            if let Some(transaction) = &mut call.w.command.transaction {
+                transaction.may_write_later = may_write_later;
+            }
+            return call
+                .session
+                .run_server(entry, handler, args, call.w, Some(locked));
+        }
+        Run::Container => call.w.reply.error("ERR a command without its subcommand"),
+    }
+    Flow::Continue
+}
+
+/// The state of the connection at the start of the transaction, or after a command that has split it, such as REPLICAOF.
+struct Savepoint {
+    /// The index of the next queued command.
+    next: usize,
+    reply: ReplyMark,
+    is_reply_truncated: bool,
+    db: u32,
+}
+
+impl Savepoint {
+    fn before(next: usize, call: &Call<'_, '_>) -> Self {
+        Self {
+            next,
+            reply: call.w.reply.mark(),
+            is_reply_truncated: call.w.reply.is_truncated(),
+            db: call.session.db,
+        }
+    }
+
+    /// Takes back the replies since this point, because their commands were undone. `queued` is the number of all commands.
+    #[cold]
+    fn restore(self, call: &mut Call<'_, '_>, queued: usize, error: &str, must_close: bool) -> QueueEnd {
+        call.session.select(self.db);
+        if self.is_reply_truncated {
+            return QueueEnd::Answered(Flow::Close);
+        }
+        call.w.reply.abandon(self.reply);
+        if self.next == 0 {
+            let error = format!("EXECABORT Transaction discarded because of: {error}");
+            return QueueEnd::Failed { error, must_close };
+        }
+        let error = format!("EXECABORT The rest of the transaction was discarded because of: {error}");
+        for _ in self.next..queued {
+            call.session.reject(call.w, &error);
+        }
+        QueueEnd::Answered(if must_close { Flow::Close } else { Flow::Continue })
+    }
 }
 
 /// Returns the shards needed by the queued commands and the watched keys.

@@ -2,11 +2,53 @@
 //!
 //! Must not know: commands, replies, the log.
 
+use std::sync::Arc;
+
 use holdfast_base_memory::request;
 
 use super::Data;
+use super::journal::OldState;
 use crate::effects::{DatabaseChange, Event, Garbage};
+use crate::keyspace::Db;
+use crate::snapshot::SnapshotCut;
 use crate::value::{Kind, Value};
+
+/// The keys that a flush has removed from one database in one shard.
+pub(super) struct FlushedKeys {
+    shard: u16,
+    keys: Db,
+    /// The size of the keys, which no longer count as data.
+    bytes: usize,
+    /// The snapshot that was running.
+    snapshot: Option<Arc<SnapshotCut>>,
+}
+
+impl FlushedKeys {
+    fn new(shard: u16, mut keys: Db, snapshot: Option<Arc<SnapshotCut>>) -> Self {
+        let bytes = keys.table.uncount();
+        Self {
+            shard,
+            keys,
+            bytes,
+            snapshot,
+        }
+    }
+
+    /// Passes the keys to the snapshot if it still needs them. Everything else becomes `garbage`.
+    pub(super) fn discard(self, garbage: &mut Vec<Garbage>) {
+        /// Approximate memory of one pair in a `TagIndex`.
+        const PAIR_BYTES: usize = 48;
+        let mut keys = self.keys;
+        garbage.extend(keys.copies.0.take().map(|copies| Garbage::table(*copies)));
+        if let pairs @ 1.. = keys.tags.pairs() {
+            garbage.push(Garbage::Other(Box::new(keys.tags), pairs * PAIR_BYTES));
+        }
+        match self.snapshot {
+            Some(cut) if keys.unwalked.is_some() => cut.emptied(keys.cut_db, keys.table),
+            Some(_) | None => garbage.push(Garbage::Table(keys.table, self.bytes)),
+        }
+    }
+}
 
 impl Data<'_, '_> {
     /// Returns a copy of a key's value that shares no memory with it, and its expiry.
@@ -30,14 +72,15 @@ impl Data<'_, '_> {
     pub fn flush(&mut self, db: Option<u32>) -> u64 {
         debug_assert!(self.locked.holds_all(), "a flush takes every shard");
         request::begin_change();
-        self.effects.keep_changes();
         let databases = match db {
             Some(db) => db..db + 1,
             None => 0..self.keyspace().databases(),
         };
         let keyspace = self.keyspace();
         let mut removed = self.remove_partly_scanned(databases.clone());
-        for (_, shard) in self.locked.each() {
+        for (s, shard) in self.locked.each() {
+            // The observer would take the next values for those before the transaction.
+            shard.observer = None;
             for db in databases.clone() {
                 let table = &shard.dbs[db as usize].table;
                 if table.is_empty() {
@@ -49,13 +92,15 @@ impl Data<'_, '_> {
                     at.is_some_and(|at| table.get(at).kind() == Kind::Stream)
                 });
                 self.effects.ready.extend(gone.map(|key| (db, key.into())));
-                let table = keyspace.take_table(&mut shard.dbs[db as usize], &mut self.effects.garbage);
                 removed += table.len() as u64;
-                match &shard.snapshot {
-                    Some(cut) if shard.dbs[db as usize].unwalked.is_some() => {
-                        cut.emptied(shard.dbs[db as usize].cut_db, table);
-                    }
-                    Some(_) | None => self.effects.garbage.push(Garbage::table(table)),
+                let keys = keyspace.replace_keys(&mut shard.dbs[db as usize], Db::default());
+                let flushed = FlushedKeys::new(s, keys, shard.snapshot.clone());
+                match self.effects.journal.is_on() {
+                    true => self
+                        .effects
+                        .journal
+                        .push_for_database(db, OldState::Flushed(Box::new(flushed))),
+                    false => flushed.discard(&mut self.effects.garbage),
                 }
             }
         }
@@ -63,6 +108,14 @@ impl Data<'_, '_> {
         let change = db.map_or(DatabaseChange::AllEmptied, DatabaseChange::Emptied);
         self.effects.database_changes.push(change);
         removed
+    }
+
+    /// Puts flushed keys back into the current database.
+    pub(super) fn undo_flush(&mut self, mut flushed: FlushedKeys) {
+        let (keyspace, shard) = (self.keyspace(), flushed.shard);
+        flushed.keys.table.count_again(flushed.bytes);
+        let rest = keyspace.replace_keys(&mut self.locked.shard(shard).dbs[self.db as usize], flushed.keys);
+        FlushedKeys::new(shard, rest, None).discard(&mut self.effects.garbage);
     }
 
     /// Moves partly scanned collections out of the keyspace and into the running snapshot, which can then finish
@@ -78,7 +131,7 @@ impl Data<'_, '_> {
                 let s = keyspace.shard_of(h.slot);
                 if let Some(pos) = self.locked.shard(s).dbs[db as usize].table.find(h.hash, &key) {
                     let entry = self.remove_at(db, s, pos, &key);
-                    super::discard_entry(self.effects, entry);
+                    self.effects.retire(db, &key, entry);
                     removed += 1;
                 }
             }
@@ -96,12 +149,14 @@ impl Data<'_, '_> {
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
         request::begin_change();
-        self.effects.keep_changes();
         self.effects.dirty += 1;
         if a == b {
             return;
         }
         self.effects.database_changes.push(DatabaseChange::Swapped(a, b));
+        if self.effects.journal.is_on() {
+            self.effects.journal.push_for_database(a, OldState::Swapped(b));
+        }
         let (keyspace, now_ms) = (self.keyspace(), self.now_ms);
         if let Some(cut) = keyspace.running_snapshot() {
             cut.swapped(a, b);
@@ -127,6 +182,7 @@ impl Data<'_, '_> {
                     .map(|key| (db, key.into()));
                 self.effects.ready.extend(ready);
             }
+            shard.observer = None; // as in a flush
             shard.dbs.swap(a as usize, b as usize);
         }
     }

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::ops::Range;
 
+use super::databases::FlushedKeys;
 use super::{Data, OnExpired, discard, discard_entry, note_touched};
 use crate::effects::Effects;
 use crate::encoding::entry::Entry;
@@ -25,7 +26,7 @@ use crate::value::{Value, ValueMut, ValueRef};
 /// A journal with room for more records frees its buffers when it ends.
 const MAX_KEPT_RECORDS: usize = 128;
 
-/// The earlier states of keys, oldest first. A flush or a swap of databases ends the journal.
+/// The earlier states of keys, oldest first.
 #[derive(Default)]
 pub struct Journal {
     is_on: bool,
@@ -68,6 +69,10 @@ pub(super) enum OldState {
     Stream(Box<OldStream>),
     /// Undoes a change to a value of an extension type.
     Extension(Box<dyn FnOnce(&mut Extension) + Send + Sync>),
+    /// The database had these keys.
+    Flushed(Box<FlushedKeys>),
+    /// The database was swapped with this one.
+    Swapped(u32),
 }
 
 /// An element with its expiry in Unix ms, or with its score.
@@ -145,6 +150,12 @@ impl Journal {
         self.records.push(Record { db, name, old });
     }
 
+    /// Adds a record of a change to a whole database. Names then refer to other keys, which must be saved again.
+    pub(super) fn push_for_database(&mut self, db: u32, old: OldState) {
+        self.latest.clear();
+        self.push(db, b"", old);
+    }
+
     /// Returns the earlier state of a stream, unless the key has been replaced since.
     pub(super) fn stream(&mut self, db: u32, key: &[u8]) -> Option<&mut OldStream> {
         let at = self.find(db, key)?;
@@ -178,6 +189,8 @@ impl Effects {
         while let Some(record) = self.journal.records.pop() {
             if let OldState::Entry(entry) = record.old {
                 discard_entry(self, entry);
+            } else if let OldState::Flushed(keys) = record.old {
+                keys.discard(&mut self.garbage);
             }
         }
         let journal = &mut self.journal;
@@ -208,8 +221,14 @@ impl Data<'_, '_> {
         for Record { db, name, old } in journal.records.into_iter().rev() {
             let key = &journal.names[name];
             self.db = db;
-            self.restore(key, old, &mut moving);
-            note_touched(self.effects, db, key);
+            match old {
+                OldState::Flushed(keys) => self.undo_flush(*keys),
+                OldState::Swapped(other) => self.swap_databases(db, other),
+                of_key => {
+                    self.restore(key, of_key, &mut moving);
+                    note_touched(self.effects, db, key);
+                }
+            }
         }
         if let Some(value) = moving {
             discard(self.effects, value);

@@ -378,6 +378,11 @@ impl KeyTable {
         std::mem::take(&mut self.counted).get()
     }
 
+    /// Reverses [`Self::uncount`], which has returned `bytes`.
+    pub(crate) fn count_again(&mut self, bytes: usize) {
+        self.counted.set(bytes);
+    }
+
     /// Updates the table's record of which entries can expire. Call this after changing the expiry time of the entry at
     /// `pos`. `had` is `true` if the entry had an expiry before the change.
     pub fn note_expiry(&mut self, pos: Pos, had: bool) {

@@ -284,10 +284,9 @@ impl SnapshotCut {
         self.bigs.lock().remove(&origin.id);
     }
 
-    /// Takes ownership of a flushed database's key table. `db` is the number that the database had when the snapshot
-    /// started.
-    pub(crate) fn emptied(&self, db: u32, mut table: KeyTable) {
-        table.uncount();
+    /// Takes ownership of a flushed database's key table, which no longer counts as data. `db` is the number that the
+    /// database had when the snapshot started.
+    pub(crate) fn emptied(&self, db: u32, table: KeyTable) {
         self.tables.lock().push((db, table));
     }
 

@@ -47,7 +47,7 @@ impl Workload for Bank {
                 &accounts[first],
                 &accounts[(first + session.rng.random_range(1..ACCOUNTS)) % ACCOUNTS],
             );
-            let amount = session.rng.random_range(1..100);
+            let amount: usize = session.rng.random_range(1..100);
             let transfer = transaction([
                 format!("HINCRBY {from} balance -{amount}"),
                 format!("HINCRBY {to} balance {amount}"),
@@ -74,6 +74,18 @@ impl Workload for Bank {
                 }
                 3 if session.shared.has("one-address") => {
                     [vec![command(&format!("WATCH {from} {to}"))], transfer].concat()
+                }
+                4 if client == 1 && session.shared.has("!cluster") => {
+                    // The last command exceeds every memory limit, so the others must be undone.
+                    let step = ["FLUSHALL", "SWAPDB 0 1"][amount % 2];
+                    let lines = [
+                        &*format!("HINCRBY {from} balance -{amount}"),
+                        step,
+                        "CMS.INITBYDIM too-large 40000000 5",
+                    ]
+                    .map(str::to_owned);
+                    session.try_call(from, &transaction(lines));
+                    continue;
                 }
                 _ => transfer,
             };

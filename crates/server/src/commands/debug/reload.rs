@@ -37,6 +37,7 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .claim(Purpose::Save)
         .ok_or_else(|| ServerError::new("ERR Background save already in progress"))?;
     call.with_all(|locked, w| {
+        execute::split_transaction(w, locked);
         // Update the server's change counter before saving. This worker may not have reported earlier writes of the
         // same pipeline yet. If it reported them after the save, they would count as unsaved.
         server.engine.stats.add(w.id, &mut w.counters);

@@ -9,19 +9,19 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
-use holdfast_engine::scripting::libraries::{Change, Library};
+use holdfast_engine::scripting::libraries::{Library, LibrarySet};
 use holdfast_engine::scripting::run;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
 use holdfast_engine::{READONLY, RESTORE_MARKER, execute};
 use holdfast_scripting::library_header;
 use holdfast_storage::glob;
+use holdfast_storage::keyspace::ShardSet;
 
 use super::script::kill_kind;
 use crate::commands::{
     Action, Call, ServerCommand, ServerError, ServerResult, cluster_wide, help, wrong_subcommand,
 };
-use crate::server::Server;
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&FUNCTION, &DELETE, &FLUSH, &HELP, &KILL, &LIST, &LOAD, &STATS];
@@ -182,14 +182,10 @@ fn delete(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if cluster_wide::applies(call)? {
         return cluster_wide::functions::delete(call, args.get(2));
     }
-    let server = Arc::clone(call.server);
-    let mut change = begin_change(call, &server)?;
-    if !change.set.remove(args.get(2)) {
-        return Err(ServerError::new("ERR Library not found"));
-    }
-    change.commit(&server.engine, || {
-        execute::log_call(call.w, call.session.db, args)
-    });
+    change_libraries(call, args, |set| match set.remove(args.get(2)) {
+        true => Ok(()),
+        false => Err(ServerError::new("ERR Library not found")),
+    })?;
     call.ok()
 }
 
@@ -209,12 +205,10 @@ fn flush(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if cluster_wide::applies(call)? {
         return cluster_wide::functions::flush(call);
     }
-    let server = Arc::clone(call.server);
-    let mut change = begin_change(call, &server)?;
-    change.set.clear();
-    change.commit(&server.engine, || {
-        execute::log_call(call.w, call.session.db, args)
-    });
+    change_libraries(call, args, |set| {
+        set.clear();
+        Ok(())
+    })?;
     call.ok()
 }
 
@@ -325,14 +319,10 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(ServerError(format!("ERR Library '{name}' already exists")));
     }
     let library = read_library(call, code)?;
-    let mut change = begin_change(call, &server)?;
-    change
-        .set
-        .add(library, replace)
-        .map_err(|e| ServerError(format!("ERR {e}")))?;
-    change.commit(&server.engine, || {
-        execute::log_call(call.w, call.session.db, args)
-    });
+    change_libraries(call, args, |set| {
+        set.add(library, replace)
+            .map_err(|e| ServerError(format!("ERR {e}")))
+    })?;
     call.w.reply.bulk(name);
     Ok(Flow::Continue)
 }
@@ -357,17 +347,32 @@ pub(super) fn read_library(call: &Call<'_, '_>, code: &[u8]) -> Result<Library, 
     }
 }
 
-/// Locks the function libraries for a change, and checks again that this server is not a replica. The role cannot
-/// change while the returned guard exists.
+/// Lets `edit` change the libraries, and logs the command `args`.
 ///
 /// # Errors
-/// Returns an error if this server has become a replica in the meantime.
-pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Result<Change<'s>, ServerError> {
-    let change = server.engine.scripts.libraries.change();
-    if call.w.source == Source::Clients && server.engine.role.is_replica() && server.engine.is_read_only() {
-        return Err(ServerError::new(READONLY));
-    }
-    Ok(change)
+/// Fails without a change if `edit` fails, or if this server has become a replica in the meantime.
+pub(super) fn change_libraries(
+    call: &mut Call<'_, '_>,
+    args: Args<'_>,
+    edit: impl FnOnce(&mut LibrarySet) -> Result<(), ServerError>,
+) -> Result<(), ServerError> {
+    let (engine, db) = (call.w.engine_handle(), call.session.db);
+    // A transaction that has changed the libraries holds all shards. Wait until it is logged or undone.
+    call.with_shards(&ShardSet::of([0].into_iter()), |_, w| {
+        let before = engine.scripts.libraries.get();
+        let mut change = engine.scripts.libraries.change();
+        if w.source == Source::Clients && engine.role.is_replica() && engine.is_read_only() {
+            return Err(ServerError::new(READONLY));
+        }
+        edit(&mut change.set)?;
+        change.commit(&engine, || execute::log_call(w, db, args));
+        execute::undo::on_undo(w, move |w| {
+            let mut change = w.engine.scripts.libraries.change();
+            change.set = Arc::unwrap_or_clone(before);
+            change.commit(&w.engine, || {});
+        });
+        Ok(())
+    })
 }
 
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {

@@ -1,20 +1,17 @@
 //! FUNCTION DUMP and FUNCTION RESTORE: all libraries as one RDB-encoded string.
 
-use std::sync::Arc;
-
 use holdfast_base_memory::request;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
-use holdfast_engine::execute;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
 use holdfast_rdb::payload::{open, seal};
 use holdfast_rdb::read;
 use holdfast_rdb::write::RdbWriter;
 
-use super::function::{begin_change, read_library};
+use super::function::{change_libraries, read_library};
 use crate::commands::{
     Action, Call, ServerCommand, ServerError, ServerResult, cluster_wide, wrong_subcommand,
 };
@@ -141,20 +138,16 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             Policy::Replace => cluster_wide::functions::restore(call, libraries, true, words),
         };
     }
-    let server = Arc::clone(call.server);
-    let mut change = begin_change(call, &server)?;
-    if policy == Policy::Flush {
-        change.set.clear();
-    }
-    for library in libraries {
-        change
-            .set
-            .add(library, policy == Policy::Replace)
-            .map_err(restore_error)?;
-    }
-    change.commit(&server.engine, || {
-        execute::log_call(call.w, call.session.db, args)
-    });
+    change_libraries(call, args, |set| {
+        if policy == Policy::Flush {
+            set.clear();
+        }
+        for library in libraries {
+            set.add(library, policy == Policy::Replace)
+                .map_err(restore_error)?;
+        }
+        Ok(())
+    })?;
     call.ok()
 }
 
