@@ -118,7 +118,7 @@ impl SearchJob for PartitionScan {
     }
 }
 
-fn is_memory_full(engine: &Engine, maxmemory: u64) -> bool {
+pub(crate) fn is_memory_full(engine: &Engine, maxmemory: u64) -> bool {
     maxmemory > 0 && !engine.ignores_maxmemory() && engine.lacks_room(maxmemory)
 }
 

@@ -12,6 +12,7 @@ use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::deferred::DeferredKeys;
 use crate::history::OpenHistories;
 
 /// Maximum number of partitions of an index (ADR 0044).
@@ -33,6 +34,7 @@ pub(crate) struct IndexContents {
     /// The monotonic time of the last query or write, in ms. It is maintained only for a TEMPORARY index.
     pub last_used_ms: AtomicI64,
     pub failures: Mutex<IndexingFailures>,
+    pub deferred: DeferredKeys,
     pub histories: OpenHistories,
     /// Odd while the documents may contain a part of a transaction. That transaction holds all shards. Modified only
     /// while a shard is locked.
@@ -59,6 +61,7 @@ impl IndexContents {
             uses: AtomicU64::new(0),
             last_used_ms: AtomicI64::new(engine.steady_ms()),
             failures: Mutex::default(),
+            deferred: DeferredKeys::default(),
             histories: OpenHistories::default(),
             partial_commits: AtomicU64::new(0),
             restored_vectors: AtomicU64::new(0),

@@ -117,9 +117,11 @@ impl KeyDeletion {
     fn keep_indexed(&self, mut keys: Vec<Box<[u8]>>, w: &Worker) -> Vec<Box<[u8]>> {
         if self.is_complete {
             keys.retain(|key| {
-                self.index
-                    .documents()
-                    .contains(key, w.engine.keyspace.hash(key).slot)
+                self.index.contents.deferred.contains(key)
+                    || self
+                        .index
+                        .documents()
+                        .contains(key, w.engine.keyspace.hash(key).slot)
             });
         }
         keys

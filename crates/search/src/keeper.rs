@@ -33,13 +33,13 @@ use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
 use crate::progress::BuildReason;
 use crate::run::{QueryError, lock_shard};
 use crate::service::CATALOG_SHARD;
-use crate::{backfill, saved};
+use crate::{backfill, deferred, saved};
 
 /// Owns the current catalog. It is registered with the engine as a change listener, and the engine keeps it alive.
 #[derive(Debug)]
 pub(crate) struct CatalogKeeper {
     pub engine: Weak<Engine>,
-    this: Weak<Self>,
+    pub this: Weak<Self>,
     pub jobs: Arc<SearchJobs>,
     pub observer: Arc<OldValueObserver>,
     /// Set on a cluster node, where definitions are added and removed only through the cluster.
@@ -222,12 +222,10 @@ impl ChangeListener for CatalogKeeper {
             if !indexes.is_empty() {
                 let hash = context.locked.keyspace().hash(key);
                 let entry = find_entry(context.locked, key, hash);
-                // The write has happened, so it cannot be refused. Its remaining keys count as indexing failures instead.
                 let taken_bytes = (allocated::by_thread() - start_bytes).max(0) as u64;
-                let max_bytes = match taken_bytes > MIN_SHARE_BYTES && taken_bytes > reserve::room() {
-                    true => 0,
-                    false => key_budget(context.memory_limit_bytes, indexes.len()),
-                };
+                let must_defer =
+                    entry.is_some() && taken_bytes > MIN_SHARE_BYTES && taken_bytes > reserve::room();
+                let max_bytes = key_budget(context.memory_limit_bytes, indexes.len());
                 for index in indexes {
                     let commit = commits.entry(Arc::as_ptr(index)).or_insert_with(|| {
                         if context.is_partial {
@@ -236,7 +234,12 @@ impl ChangeListener for CatalogKeeper {
                         index.documents().begin_commit(hash.slot)
                     });
                     index.contents.histories.commit(key, commit.version());
-                    index.update(commit, key, hash.slot, entry, max_bytes);
+                    if must_defer {
+                        commit.remove(key, hash.slot);
+                        deferred::add(self, index, key);
+                    } else {
+                        index.update(commit, key, hash.slot, entry, max_bytes);
+                    }
                 }
             }
         }

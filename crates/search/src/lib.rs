@@ -19,6 +19,7 @@ mod catalog;
 mod change;
 mod contents;
 mod declarations;
+mod deferred;
 mod define;
 mod deletion;
 mod distributed;

@@ -120,6 +120,14 @@ fn search_stays_within_a_container() -> Result<()> {
         &mut client,
         &words("JSON.MSET", &format!("wide# $ {{\"t\":\"{text}\"}}"), 800),
     )?;
+    wait_until("every key that is left has been indexed", || {
+        let keys = client.command("EVAL \"return #redis.call('KEYS', 'wide*')\" 0")?;
+        let found = client.command("FT.SEARCH wide * LIMIT 0 0")?;
+        Ok(
+            keys.integer() > Some(0)
+                && found.lines().last().map(|line| line.trim()) == Some(&keys.lines()[0]),
+        )
+    })?;
     servers.assert_alive()
 }
 

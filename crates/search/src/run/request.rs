@@ -164,6 +164,7 @@ impl QueryRequest {
         let complete = self.index.complete_fields();
         complete == 0
             || self.index.is_rebuilding()
+            || self.index.contents.deferred.is_awaited()
             || (complete < self.index.definition.fields.len() && self.command.uses_fields_from(complete))
     }
 
