@@ -20,6 +20,7 @@ mod panics;
 mod protected_keys;
 mod reserve;
 mod scripts;
+mod threads;
 mod tracking;
 mod transcript_coverage;
 mod transcripts;

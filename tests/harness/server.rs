@@ -65,7 +65,7 @@ impl Options {
         self
     }
 
-    /// Sets Holdfast's number of workers. Ignored by a `redis-server`.
+    /// Sets Holdfast's number of workers, and makes it use all of them at any load. Ignored by a `redis-server`.
     #[must_use]
     pub fn threads(mut self, threads: usize) -> Options {
         self.threads = Some(threads);
@@ -264,7 +264,12 @@ impl Server {
         if let Some(threads) = options.threads
             && !binary.is_redis
         {
-            command.args(["--threads", &threads.to_string()]);
+            command.args([
+                "--threads",
+                &threads.to_string(),
+                "--io-threads-always-active",
+                "yes",
+            ]);
         }
         if options.encodings_of_redis && binary.has_listpack_sets {
             command.args(["--set-max-listpack-entries", "0"]);

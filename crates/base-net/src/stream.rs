@@ -1,6 +1,7 @@
 //! A connection's byte stream, independent of the transport.
 
 use std::io;
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -71,6 +72,22 @@ impl ClientStream {
             Self::Unix(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Self::Forwarded(s) => Pin::new(s).poll_write_vectored(cx, bufs),
         }
+    }
+
+    /// Makes the caller's runtime wait for the socket. Returns the socket's new descriptor, and the caller must then poll the
+    /// stream again. Returns `None` if there is no socket, or no free descriptor. The stream then works as before.
+    pub fn move_to_this_runtime(&mut self) -> Option<RawFd> {
+        let tcp = match self {
+            Self::Tcp(s) => s,
+            Self::Tls(s) => s.get_mut().0,
+            Self::Unix(s) => {
+                *s = UnixStream::from_std(s.as_fd().try_clone_to_owned().ok()?.into()).ok()?;
+                return Some(s.as_raw_fd());
+            }
+            Self::Forwarded(_) => return None,
+        };
+        *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned().ok()?.into()).ok()?;
+        Some(tcp.as_raw_fd())
     }
 
     /// Sets `TCP_NODELAY`. Does nothing on other transports than TCP.

@@ -81,9 +81,9 @@ pub fn in_task() -> bool {
 /// one at a time.
 #[repr(align(128))]
 pub struct EventLoop {
-    /// Number of connections on this loop. A loop with one connection never moves to another thread, because a slow
-    /// command there delays no other client.
-    pub connections: AtomicUsize,
+    /// Number of connections that may use this loop. With only one, the loop never moves to another thread, because a slow
+    /// command delays no other client.
+    pub connections: Arc<AtomicUsize>,
     runtime: Runtime,
     before_sleep: Box<dyn Fn() + Send + Sync>,
     queue: Mutex<RunQueue>,
@@ -103,27 +103,22 @@ struct RunQueue {
     guests: Vec<(Runnable, Arc<EventLoop>)>,
 }
 
-/// Counts one connection of an event loop until it is dropped, even if a command panics.
-#[derive(Debug)]
-pub struct ConnectionCount(Arc<EventLoop>);
-
-impl Drop for ConnectionCount {
-    fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, Relaxed);
-    }
-}
-
 /// Another thread took over the event loop while this thread was running a task.
 pub(crate) struct TakenOver;
 
 impl EventLoop {
-    /// Creates a loop that uses the sockets and timers of a current-thread runtime.
+    /// Creates a loop that uses the sockets and timers of a current-thread runtime. Loops that exchange tasks must share
+    /// `connections`.
     ///
     /// The loop calls `before_sleep` whenever it has no task left. If that call wakes tasks, they run at once, without
     /// another system call for the sockets.
-    pub fn new(runtime: Runtime, before_sleep: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+    pub fn new(
+        runtime: Runtime,
+        connections: Arc<AtomicUsize>,
+        before_sleep: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            connections: AtomicUsize::new(0),
+            connections,
             runtime,
             before_sleep: Box::new(before_sleep),
             queue: Mutex::default(),
@@ -138,12 +133,6 @@ impl EventLoop {
         let (runnable, task) = async_task::spawn(future, move |runnable| this.schedule(runnable));
         task.detach();
         runnable.schedule();
-    }
-
-    /// Adds one to [`Self::connections`].
-    pub fn count_connection(self: &Arc<Self>) -> ConnectionCount {
-        self.connections.fetch_add(1, Relaxed);
-        ConnectionCount(Arc::clone(self))
     }
 
     /// Returns `true` if a slow task is blocking the loop and no thread is free to take over.
@@ -198,7 +187,7 @@ impl EventLoop {
         deferred.into_iter().for_each(Waker::wake);
     }
 
-    fn schedule(&self, task: Runnable) {
+    pub(crate) fn schedule(&self, task: Runnable) {
         let mut queue = self.queue.lock();
         queue.tasks.push_back(task);
         let sleeper = queue.sleeper.take();
@@ -269,6 +258,11 @@ impl EventLoop {
     /// a task's `poll`.
     pub(crate) fn running_ticket(&self) -> Option<u64> {
         Some(self.progress.load(SeqCst)).filter(|progress| progress % 2 == 1)
+    }
+
+    /// Returns how often a task has begun to run.
+    pub(crate) fn started_tasks(&self) -> u64 {
+        self.progress.load(SeqCst).div_ceil(2)
     }
 
     /// Tries to take ownership of the loop. Only the first call with a given `ticket` returns `true`.

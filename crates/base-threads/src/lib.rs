@@ -8,7 +8,7 @@
 pub mod control;
 pub mod event_loop;
 pub mod jobs;
-
+pub mod lanes;
 pub mod pool;
 
 use std::io;

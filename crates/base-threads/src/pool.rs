@@ -19,7 +19,7 @@ use holdfast_base_memory::allocated;
 
 /// Interval between checks for slow tasks. If the same task is running at two consecutive checks, its event loop moves
 /// to another thread.
-const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The settings of a [`LoopPool`].
 pub struct PoolOptions {
@@ -29,6 +29,8 @@ pub struct PoolOptions {
     pub stack_bytes: usize,
     /// Runs first on each new thread. The argument is the thread's number, starting at 0.
     pub on_thread_start: Box<dyn Fn(usize) + Send + Sync>,
+    /// Runs on the monitor thread about once per [`CHECK_INTERVAL`], unless all loops are idle. It must not block.
+    pub on_check: Box<dyn Fn() + Send + Sync>,
 }
 
 /// A pool of threads that keeps event loops running.
@@ -163,17 +165,29 @@ impl LoopPool {
     }
 
     fn run_monitor(self: &Arc<Self>) {
+        let started_tasks = || -> u64 {
+            let state = self.state.lock();
+            state
+                .loops
+                .iter()
+                .map(|(event_loop, _)| event_loop.started_tasks())
+                .sum()
+        };
+        let mut started_before = 0;
         while !self.is_stopped.load(SeqCst) {
             // Set the flag before checking for running tasks. A task that starts just after the check then sees the
             // flag and unparks this thread.
             self.monitor_is_parked.store(true, SeqCst);
-            if self.check_loops() {
+            // Under steady load, parking would only add a wakeup.
+            if self.check_loops() || started_tasks() != started_before {
                 self.monitor_is_parked.store(false, SeqCst);
             } else {
                 allocated::publish();
                 std::thread::park();
             }
+            started_before = started_tasks();
             std::thread::sleep(CHECK_INTERVAL);
+            (self.options.on_check)();
         }
     }
 
@@ -229,9 +243,10 @@ mod tests {
             standby_threads,
             stack_bytes: 1 << 20,
             on_thread_start: Box::new(|_| {}),
+            on_check: Box::new(|| {}),
         })
         .unwrap();
-        let event_loop = EventLoop::new(crate::runtime().build().unwrap(), || {});
+        let event_loop = EventLoop::new(crate::runtime().build().unwrap(), Arc::default(), || {});
         event_loop.connections.store(2, Relaxed);
         pool.add(&event_loop).unwrap();
         (pool, event_loop)
@@ -274,8 +289,8 @@ mod tests {
         let (pool, home) = start(0);
         // Rule out a takeover of `home`, after which it could sleep while the task is still in its first poll.
         home.connections.store(1, Relaxed);
-        let host = EventLoop::new(crate::runtime().build().unwrap(), || {});
-        let _only_client = host.count_connection();
+        let host = EventLoop::new(crate::runtime().build().unwrap(), Arc::default(), || {});
+        host.connections.store(1, Relaxed);
         pool.add(&host).unwrap();
         let ((wake, woken), (report, reports)) = (tokio::sync::oneshot::channel(), channel());
         let (start, started) = channel();
@@ -324,7 +339,7 @@ mod tests {
         };
 
         // The order is certain only without a monitor.
-        let event_loop = EventLoop::new(crate::runtime().build().unwrap(), || {});
+        let event_loop = EventLoop::new(crate::runtime().build().unwrap(), Arc::default(), || {});
         event_loop.connections.store(2, Relaxed);
         let stop = Arc::<AtomicBool>::default();
         let (events, release) = defer(&event_loop, Arc::clone(&stop));

@@ -485,10 +485,10 @@ table! {
     Include => Directive::new("include", lines(1, 1), "",
         "Include another configuration file here. The path may contain wildcards.");
     IoThreads, io_threads: usize => Directive::new("io-threads", count(1, 512), "",
-        "Number of worker threads that serve clients and run commands. Defaults to the number of \
-         cores.").alias("threads").fixed().computed(cores);
-    IoThreadsAlwaysActive => Directive::new("io-threads-always-active", BOOL, "no",
-        "Keep I/O threads active without load.").hidden().ignored("all workers are always active");
+        "Maximum number of worker threads that serve clients and run commands. The server uses as many as \
+         its load needs. Defaults to the number of cores.").alias("threads").fixed().computed(cores);
+    IoThreadsAlwaysActive, io_threads_always_active: bool => Directive::new("io-threads-always-active", BOOL, "no",
+        "Spread connections over all worker threads, even if fewer would keep up.").hidden();
     IoThreadsDoReads => Directive::new("io-threads-do-reads", BOOL, "no",
         "Let I/O threads read as well.").fixed().ignored("every worker reads, runs and writes");
     JemallocBgThread, jemalloc_bg_thread: bool => Directive::new("jemalloc-bg-thread", BOOL, "yes",

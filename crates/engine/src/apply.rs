@@ -426,8 +426,6 @@ impl Applier {
         run: impl FnOnce(&mut Self, &mut Locked<'_>) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
         let engine = self.w.engine_handle();
-        // The whole stream, and the primary's clients, wait for this thread.
-        holdfast_storage::keyspace::skip_stepping_aside();
         let mut locked = engine.keyspace.lock(&self.at_least_one(shards));
         if self.is_stopped() {
             return Err(ApplyError::Stopped);

@@ -7,7 +7,7 @@ mod message;
 mod waiter;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use futures_util::task::AtomicWaker;
@@ -165,7 +165,7 @@ pub struct Client {
     /// Local `ip:port`.
     pub laddr: String,
     /// File descriptor.
-    pub fd: i32,
+    pub fd: AtomicI32,
     /// Monotonic time when the connection was created, in ms.
     pub created_ms: i64,
     /// Identifies the AOF group commit that released this client's last reply from the [reply gate](crate::gate). Holds
@@ -260,7 +260,7 @@ impl Client {
             listed_id: id,
             addr,
             laddr,
-            fd,
+            fd: AtomicI32::new(fd),
             created_ms: steady_ms,
             released_in: AtomicU32::new(0),
             names: Mutex::new(Names {

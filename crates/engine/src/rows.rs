@@ -2,9 +2,6 @@
 //!
 //! Must not know: the tables.
 
-/// Maximum number of extra worker threads, which take over the connections of a busy worker.
-pub const STANDBY_THREADS: usize = 8;
-
 /// Identifies a non-worker thread in the arrays of per-thread data.
 #[derive(Clone, Copy, Debug)]
 pub enum RowOwner {
@@ -38,9 +35,15 @@ impl ThreadRows {
         }
     }
 
+    /// Returns the maximum number of extra worker threads, which take over the connections of a busy worker. It grows with
+    /// `io-threads`, because the connections of all workers may be on one event loop.
+    pub fn standby_threads(self) -> usize {
+        7 + self.io_threads
+    }
+
     /// Returns the workers' indexes in the per-thread tables.
     pub fn workers(self) -> std::ops::Range<usize> {
-        0..self.event_loops + STANDBY_THREADS
+        0..self.event_loops + self.standby_threads()
     }
 
     /// Returns a non-worker thread's index in the per-thread tables.

@@ -54,7 +54,7 @@ const CLOSED_CLIENT_GRACE: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Entry {
     forwarding: Arc<Forwarding>,
-    /// The index of the event loop that serves the client.
+    /// The lane of the client's task.
     lane: usize,
     /// True for a client of the cluster port. Only its transactions, scripts and commands over several slots are relayed.
     is_cluster_client: bool,

@@ -89,7 +89,7 @@ struct Seat {
     client: u64,
 }
 
-/// Starts a guest for a channel that an entry node has opened, on event loop number `lane`.
+/// Starts a guest for a channel that an entry node has opened, in `lane`.
 pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[u8], era: u64, lane: usize) {
     let (Ok(opening), Some(host)) = (
         postcard::from_bytes::<Opening<'_>>(opening),
@@ -141,7 +141,7 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[
             spanning: None,
             script_search: None,
         };
-        own_host.serve(lane, stream, client, Box::new(guest)).await;
+        own_host.serve(stream, client, Box::new(guest)).await;
     };
     host.spawn(lane, Box::pin(serve));
 }

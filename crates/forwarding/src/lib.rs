@@ -57,31 +57,19 @@ use transport::LinkTransport;
 /// A task for an event loop.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs tasks and connections. The `server` crate implements this trait. A *lane* is the index of an event loop.
+/// Runs tasks and connections. The `server` crate implements this trait. The tasks of one *lane* usually run on the same event loop.
 pub trait Host: Send + Sync {
-    /// Runs a task on the least busy event loop. `create` receives the lane.
+    /// Runs a task in the least busy lane. `create` receives the lane.
     fn assign(self: Arc<Self>, create: Box<dyn FnOnce(usize) -> Task + '_>);
 
-    /// Runs a task on the given event loop.
+    /// Runs a task in the given lane.
     fn spawn(&self, lane: usize, task: Task);
 
     /// Registers `client`, and returns a task that serves it like any other connection.
-    fn serve(
-        self: Arc<Self>,
-        lane: usize,
-        stream: ClientStream,
-        client: Client,
-        relay: Box<dyn Relay>,
-    ) -> Task;
+    fn serve(self: Arc<Self>, stream: ClientStream, client: Client, relay: Box<dyn Relay>) -> Task;
 
     /// Registers `client`, and returns a task that serves it as a console that is logged in as `account`.
-    fn serve_console(
-        self: Arc<Self>,
-        lane: usize,
-        stream: ClientStream,
-        client: Client,
-        account: Arc<Account>,
-    ) -> Task;
+    fn serve_console(self: Arc<Self>, stream: ClientStream, client: Client, account: Arc<Account>) -> Task;
 }
 
 /// This node's part in forwarding, as an entry node and as an owner.
@@ -98,7 +86,7 @@ pub struct Forwarding {
     /// Notified when a guest has ended.
     guest_ended: Notifier,
     transactions: transactions::Transactions,
-    /// One row for each event loop.
+    /// One row for each lane.
     counters: Box<[CounterRow]>,
 }
 
@@ -211,7 +199,7 @@ impl Forwarding {
         self.engine.clients.get(own_id)
     }
 
-    /// Makes `session` a client of the standalone port. Event loop number `lane` serves it.
+    /// Makes `session` a client of the standalone port. Its task is in `lane`.
     pub fn enter(self: &Arc<Self>, session: &mut Session, lane: usize) {
         session.set_relay(Box::new(entry::Entry::new(Arc::clone(self), lane, false)));
     }
@@ -223,7 +211,7 @@ impl Forwarding {
             .capabilities
             .fetch_or(capability::CROSS_SLOT, Ordering::Relaxed);
         if !session.is_standalone && before & capability::CROSS_SLOT == 0 {
-            // A handler does not know its event loop. The links of another one work too.
+            // A handler does not know its lane. The links of another one work too.
             session.relay = Some(Box::new(entry::Entry::new(Arc::clone(self), 0, true)));
         }
     }

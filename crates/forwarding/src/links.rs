@@ -1,7 +1,7 @@
-//! Opens and accepts links. Each event loop of an entry node has its own link to each node that it uses.
+//! Opens and accepts links. Each lane of an entry node has its own link to each node that it uses.
 //!
 //! A request that an entry node has given up on one link must never run later, because the entry node may have repeated
-//! it. Two rules ensure that: a new link replaces the previous one of the same event loop before it is confirmed, and a
+//! it. Two rules ensure that: a new link replaces the previous one of the same lane before it is confirmed, and a
 //! link ends when its owner's role changes.
 //!
 //! Must not know: requests, how nodes authenticate.
@@ -32,7 +32,7 @@ pub(crate) const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// Buffer size of a link from this node to itself, in bytes.
 const LOOPBACK_BYTES: usize = 64 << 10;
 
-/// This node's links, by peer and by the entry node's event loop.
+/// This node's links, by peer and by the entry node's lane.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     outbound: Mutex<HashMap<(NodeId, usize), Outbound>>,
@@ -68,7 +68,7 @@ struct Greeting {
     clock_ms: i64,
 }
 
-/// Returns the link from event loop number `lane` to `node`.
+/// Returns the link from `lane` to `node`.
 ///
 /// # Errors
 /// Fails if there is none. It is then opened in the background.
@@ -209,7 +209,7 @@ async fn connect(
     Ok((Link::new(peer_clock), stream))
 }
 
-/// Serves the links that arrive from now on, each on the least busy event loop.
+/// Serves the links that arrive from now on, each in the least busy lane.
 pub(crate) fn listen(forwarding: &Arc<Forwarding>) {
     let weak = Arc::downgrade(forwarding);
     forwarding

@@ -149,7 +149,7 @@ async fn link(forwarding: &Arc<Forwarding>, node: NodeId, lane: usize) -> Result
     link.unwrap_or_else(|| Err("this node is shutting down".to_owned()))
 }
 
-/// Serves a channel that another node has opened for its console, on event loop number `lane`.
+/// Serves a channel that another node has opened for its console, in `lane`.
 pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, lane: usize) {
     let Some(host) = forwarding.host.upgrade() else {
         return;
@@ -193,7 +193,7 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, lane: usize
                 false,
             );
             let stream = ClientStream::Forwarded(Box::new(stream));
-            own_host.serve_console(lane, stream, client, account).await;
+            own_host.serve_console(stream, client, account).await;
         }
     };
     host.spawn(lane, Box::pin(serve));

@@ -32,26 +32,8 @@ const VALUE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789a
 const KEY: &str = "key:?????";
 const KEYS: usize = 1 << 20;
 
-const JOB_SCRIPT: &str = "redis.call('HSET', KEYS[2], 'data', ARGV[1], 'state', 'waiting') \
-    redis.call('ZADD', KEYS[1], 1, KEYS[2]) return redis.call('HGETALL', KEYS[2])";
-/// Builds a key's name itself, as BullMQ does, and therefore locks all shards.
-const UNDECLARED_JOB_SCRIPT: &str = "local job = 'job:' .. ARGV[2] \
-    redis.call('HSET', job, 'data', ARGV[1], 'state', 'waiting') \
-    redis.call('ZADD', KEYS[1], 1, job) return redis.call('HGETALL', job)";
-
-const WORKLOADS: &[(&str, &[&str])] = &[
-    ("GET", &["GET", KEY]),
-    ("SET", &["SET", KEY, VALUE]),
-    ("one key: INCR", &["INCR", "counter"]),
-    (
-        "one key: script",
-        &["EVAL", JOB_SCRIPT, "2", "queue", "job:???", VALUE],
-    ),
-    (
-        "all shards: script",
-        &["EVAL", UNDECLARED_JOB_SCRIPT, "1", "queue", VALUE, "???"],
-    ),
-];
+/// Hot keys are left to `bench compare`, because a server moves their connections to one thread.
+const WORKLOADS: &[(&str, &[&str])] = &[("GET", &["GET", KEY]), ("SET", &["SET", KEY, VALUE])];
 
 /// The name of each configuration, whether it uses the replication log, and its `maxmemory`, which is never reached.
 /// The configurations with the log come last, because a server never stops using it.

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use contention::ParkedThreads;
-pub use contention::skip_stepping_aside;
+pub use contention::take_saturated_lock;
 pub use db_list::DbList;
 pub use hashed::{HashCache, HashedKey};
 pub use hidden::Hidden;

@@ -44,7 +44,7 @@ pub mod client {
     }
 }
 
-/// The models have no time, so a thread neither spins nor steps aside.
+/// The models have no time, so a thread does not spin.
 #[allow(missing_docs, reason = "see the storage's `contention`")]
 pub mod contention {
     use std::time::Duration;
@@ -64,15 +64,12 @@ pub mod contention {
 
     pub fn lock_for<'l, T>(
         lock: &'l Mutex<T>,
+        _number: u16,
         _: &ParkedThreads,
         timeout: Duration,
     ) -> Option<MutexGuard<'l, T>> {
         lock.try_lock_for(timeout)
     }
-
-    pub fn forget_other_locks<T>(_held: &Mutex<T>) {}
-
-    pub fn step_aside_if_saturated<T>(_locks: T) {}
 }
 
 /// The models run no blocking jobs.

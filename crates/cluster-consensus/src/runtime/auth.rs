@@ -23,6 +23,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use hmac::{Hmac, KeyInit, Mac};
+use holdfast_base_threads::lanes;
 use holdfast_cluster_state::ClusterId;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -230,6 +231,7 @@ impl Security {
             stream,
             purpose,
             keyless,
+            event_loop: lanes::current_loop(),
         }
     }
 
@@ -275,6 +277,8 @@ pub struct Admitted {
     stream: TlsStream<TcpStream>,
     pub(super) purpose: Purpose,
     keyless: Option<Keyless>,
+    /// The event loop that waits for the socket. The socket follows the task that reads it.
+    event_loop: Option<usize>,
 }
 
 impl std::fmt::Debug for Admitted {
@@ -289,6 +293,7 @@ impl Admitted {
     /// # Errors
     /// Returns the operating system's error.
     pub fn move_to_this_runtime(&mut self) -> io::Result<()> {
+        self.event_loop = lanes::current_loop();
         let socket = self.stream.get_mut().0;
         *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
         Ok(())
@@ -324,6 +329,10 @@ impl AsyncRead for Admitted {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.keyless.as_mut().map_or(Ok(()), Keyless::recheck)?;
+        if this.event_loop != lanes::current_loop() && this.move_to_this_runtime().is_ok() {
+            // A pending write must register again.
+            cx.waker().wake_by_ref();
+        }
         Pin::new(&mut this.stream)
             .poll_read(cx, buf)
             .map(|read| match read {

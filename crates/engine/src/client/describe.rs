@@ -32,7 +32,7 @@ pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
         client.listed_id,
         client.addr,
         client.laddr,
-        client.fd,
+        client.fd.load(Relaxed),
         names.name,
         seconds(client.created_ms),
         seconds(client.last_active_ms.load(Relaxed)),

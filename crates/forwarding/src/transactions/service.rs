@@ -72,7 +72,7 @@ struct Term {
     barriers: VecDeque<(Barrier, u64, u64)>,
 }
 
-/// Runs the service on event loop number `lane`, until shutdown.
+/// Runs the service in `lane`, until shutdown.
 pub(crate) async fn run(forwarding: Arc<Forwarding>, inputs: mpsc::UnboundedReceiver<Input>, lane: usize) {
     let engine = Arc::clone(&forwarding.engine);
     let (probes, probe_inputs) = mpsc::unbounded_channel();
@@ -122,7 +122,7 @@ impl Service {
                     publication,
                     &self.forwarding.engine.gate,
                     &self.gate_client,
-                    self.lane,
+                    current_loop(),
                 ),
             }
         }
@@ -329,7 +329,7 @@ impl Service {
                     if log_end.max(written) > open.wrote {
                         engine
                             .gate
-                            .wait(self.lane, log_end.max(written), &self.gate_client);
+                            .wait(current_loop(), log_end.max(written), &self.gate_client);
                     }
                 }
                 Action::Read(job, part) => event_loop::spawn(Arc::clone(&participant).read(job, part)),
@@ -349,6 +349,11 @@ impl Service {
         }
         has_actions
     }
+}
+
+/// Returns the index of the event loop that runs the service now. That loop writes the AOF for it.
+fn current_loop() -> usize {
+    holdfast_base_threads::lanes::current_loop().unwrap_or(0)
 }
 
 /// Returns the name of an action in [`STEPS`].

@@ -82,6 +82,15 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         )
         .help("Value of the availability-zone directive."),
         gauge("threads", Number, s.server.engine.rows.io_threads).help("Worker threads."),
+        gauge(
+            "threads_active",
+            Number,
+            s.server
+                .workers
+                .get()
+                .map_or(1, |workers| workers.lanes.active_loops()),
+        )
+        .help("Worker threads that serve connections at the present load."),
         counter(
             "thread_takeovers",
             Number,

@@ -20,7 +20,7 @@ use std::task::{Context, Poll, ready};
 
 use holdfast_base_net::certificate;
 use holdfast_base_net::stream::ClientStream;
-use holdfast_base_threads::event_loop;
+use holdfast_base_threads::{event_loop, lanes};
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::rows::RowOwner;
@@ -73,8 +73,8 @@ pub struct Connection {
     backlog: Vec<u8>,
     taken: usize,
     waiting: Waiting,
-    /// Index of the event loop that serves this connection.
-    lane: u16,
+    /// Index of the event loop that waits for the socket.
+    socket_loop: Option<u16>,
     /// True if the last read went directly into a large argument.
     has_read_big_arg: bool,
     closing: bool,
@@ -83,9 +83,8 @@ pub struct Connection {
     attached: Option<Attachment>,
 }
 
-/// Serves a connection on event loop number `lane` until it closes.
-pub async fn serve(mut connection: Box<Connection>, lane: usize) {
-    connection.lane = lane as u16;
+/// Serves a connection until it closes.
+pub async fn serve(mut connection: Box<Connection>) {
     (&mut *connection).await;
     if connection.attached.is_some() {
         // Each write wakes the link, so let the writer's thread send it.
@@ -107,6 +106,11 @@ impl Connection {
             let field = server.engine.config.tls_user_field();
             session.log_in_by_certificate(&certificate::user_names(tls.get_ref().1, field));
         }
+        let socket_loop = match stream {
+            // The task may have moved during the handshake.
+            ClientStream::Tls(_) => None,
+            ClientStream::Tcp(_) | ClientStream::Unix(_) | ClientStream::Forwarded(_) => current_loop(),
+        };
         Self {
             stream,
             session,
@@ -118,7 +122,7 @@ impl Connection {
             taken: 0,
 
             waiting: Waiting::Nothing,
-            lane: 0,
+            socket_loop,
             has_read_big_arg: false,
             closing: false,
             eof: false,
@@ -352,6 +356,16 @@ impl Connection {
         w.end_batch();
     }
 
+    /// Lets the socket follow this task to another event loop.
+    #[cold]
+    fn move_socket(&mut self, cx: &Context<'_>) {
+        self.socket_loop = current_loop();
+        if let Some(fd) = self.stream.move_to_this_runtime() {
+            self.session.client.fd.store(fd, Ordering::Relaxed);
+            cx.waker().wake_by_ref();
+        }
+    }
+
     fn close_after_reply(&mut self) {
         self.closing = true;
         self.session.client.set_flag(flag::CLOSE_AFTER_REPLY, true);
@@ -435,6 +449,10 @@ impl Connection {
     }
 }
 
+fn current_loop() -> Option<u16> {
+    lanes::current_loop().map(|index| index as u16)
+}
+
 impl Future for Connection {
     type Output = ();
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -445,6 +463,8 @@ impl Future for Connection {
                 blocking::cancel(&this.session.engine, waiter);
             }
             this.waiting = Waiting::Nothing;
+        } else if this.socket_loop != current_loop() {
+            this.move_socket(cx);
         }
         polled
     }

@@ -1,4 +1,4 @@
-//! Listening sockets. Each new connection goes to the worker with the fewest connections.
+//! Listening sockets. Each new connection goes to the lane with the fewest connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -85,7 +85,7 @@ impl TcpAcceptor {
     }
 }
 
-/// Serves an accepted socket on event loop number `lane` until the connection closes.
+/// Serves an accepted socket in `lane` until the connection closes.
 async fn serve(server: Arc<Server>, accepted: Accepted, service: Service, lane: usize) {
     let opened = match accepted {
         // Box the handshake, because its large future would otherwise increase the size of every connection's task.
@@ -107,7 +107,7 @@ async fn serve(server: Arc<Server>, accepted: Accepted, service: Service, lane: 
             (Service::Sentinel, _) => crate::sentinel::enter(&server, &mut connection.session),
             (Service::Node, _) | (Service::Standalone, None) => {}
         }
-        connection::serve(connection, lane).await;
+        connection::serve(connection).await;
     }
 }
 

@@ -3,8 +3,8 @@
 //!
 //! Most conflicts are rare and short, so the thread spins briefly and then parks. A *saturated* lock needs another rule.
 //! Threads that pass it back and forth are slower than one thread, because its data moves between their caches and the
-//! holder has to wake the others. A thread that keeps waiting for the same lock therefore sleeps for a fixed time, and
-//! the holder runs undisturbed. This is the concurrency restriction of Dice, "Malthusian Locks" (EuroSys 2017).
+//! holder has to wake the others. A thread that keeps waiting for the same lock therefore [reports it](take_saturated_lock),
+//! so that the connections which use it can come together on fewer threads (ADR 0088).
 //!
 //! A lock is not fair: a thread that unlocks and locks again wins against a parked thread, which needs time to wake up.
 //! Background work locks the same shard many times in a row, so it must [let such threads pass](ParkedThreads::let_pass).
@@ -25,12 +25,12 @@ const MIN_ATTEMPT_INTERVAL: Duration = Duration::from_nanos(100);
 const MAX_ATTEMPT_INTERVAL: Duration = Duration::from_micros(2);
 /// A thread's debt grows if it runs for less than this multiple of the time that it waits.
 const RUN_TIME_PER_WAIT_TIME: u32 = 5;
+/// The most debt that one wait adds, because a long wait is no sign of saturation.
+const MAX_DEBT_PER_WAIT: Duration = Duration::from_micros(100);
 /// The debt at which a lock counts as saturated.
-const SATURATION_DEBT: Duration = Duration::from_micros(20);
+const SATURATION_DEBT: Duration = Duration::from_micros(400);
 /// Upper limit of the debt, so that a burst of waits is soon forgotten.
-const MAX_DEBT: Duration = Duration::from_micros(60);
-/// Time for which a thread leaves a saturated lock to the others.
-const STEP_ASIDE_TIME: Duration = Duration::from_micros(200);
+const MAX_DEBT: Duration = Duration::from_millis(1);
 /// Interval at which background work checks whether a parked thread has taken the lock.
 const LET_PASS_INTERVAL: Duration = Duration::from_micros(20);
 
@@ -41,21 +41,23 @@ pub(super) struct ParkedThreads(AtomicU32);
 /// A thread's recent waits.
 #[derive(Clone, Copy, Debug)]
 struct Waits {
-    /// The address of the lock of the last wait.
-    lock: usize,
+    /// The number of the lock that has caused most of them.
+    lock: u16,
     /// The end of the last wait.
     ended: Instant,
-    /// A leaky bucket, which waiting fills and running empties.
+    /// A leaky bucket, which waiting for that lock fills. Running and other waits empty it.
     debt: Duration,
 }
 
 thread_local! {
     static WAITS: Cell<Option<Waits>> = const { Cell::new(None) };
+    static SATURATED_LOCK: Cell<Option<u16>> = const { Cell::new(None) };
 }
 
-/// Locks `lock`. Returns `None` after about `timeout`.
+/// Locks `lock`, which `number` identifies. Returns `None` after about `timeout`.
 pub(super) fn lock_for<'l, T>(
     lock: &'l Mutex<T>,
+    number: u16,
     parked: &ParkedThreads,
     timeout: Duration,
 ) -> Option<MutexGuard<'l, T>> {
@@ -78,35 +80,17 @@ pub(super) fn lock_for<'l, T>(
             break guard;
         }
     };
-    let ended = Instant::now();
-    WAITS.set(Some(Waits::new(address(lock), debt, began, ended)));
+    let waits = Waits::after_wait(WAITS.get(), number, began, Instant::now());
+    WAITS.set(Some(waits));
+    if waits.is_saturated(number) {
+        SATURATED_LOCK.set(Some(number));
+    }
     Some(guard)
 }
 
-/// Sleeps if one of `locks` is saturated and in use. Call this before taking them, with no shard locked.
-///
-/// The lock does not stay idle, because its holder is running. The caller does not starve, because sleeping pays its
-/// debt: it then waits like any other thread.
-#[inline]
-pub(super) fn step_aside_if_saturated<'l, T: 'l>(mut locks: impl Iterator<Item = &'l Mutex<T>>) {
-    let Some(waits) = WAITS.get().filter(|waits| waits.debt >= SATURATION_DEBT) else {
-        return;
-    };
-    if !waits.is_saturated_at(Instant::now()) {
-        WAITS.set(None);
-    } else if locks.any(|lock| address(lock) == waits.lock && lock.is_locked()) {
-        std::thread::sleep(STEP_ASIDE_TIME);
-        WAITS.set(None);
-    }
-}
-
-/// Keeps this thread from stepping aside at its next lock. Call this if other threads would have to wait for its sleep.
-pub fn skip_stepping_aside() {
-    WAITS.set(None);
-}
-
-fn address<T>(lock: &Mutex<T>) -> usize {
-    std::ptr::from_ref(lock).addr()
+/// Returns the number of a shard whose lock this thread has found saturated since the last call.
+pub fn take_saturated_lock() -> Option<u16> {
+    SATURATED_LOCK.take()
 }
 
 impl ParkedThreads {
@@ -131,19 +115,23 @@ impl ParkedThreads {
 }
 
 impl Waits {
-    fn new(lock: usize, earlier_debt: Duration, began: Instant, ended: Instant) -> Self {
-        // One long wait is no sign of saturation.
-        let debt = (earlier_debt + (ended - began).min(MAX_SPIN)).min(MAX_DEBT);
+    fn after_wait(earlier: Option<Self>, lock: u16, began: Instant, ended: Instant) -> Self {
+        let waited = (ended - began).min(MAX_DEBT_PER_WAIT);
+        let (lock, debt) = match earlier.map(|earlier| (earlier.lock, earlier.debt_at(began))) {
+            Some((same, debt)) if same == lock => (lock, (debt + waited).min(MAX_DEBT)),
+            Some((other, debt)) if debt > waited => (other, debt - waited),
+            Some(_) | None => (lock, waited),
+        };
         Self { lock, ended, debt }
+    }
+
+    fn is_saturated(&self, lock: u16) -> bool {
+        self.lock == lock && self.debt >= SATURATION_DEBT
     }
 
     fn debt_at(&self, now: Instant) -> Duration {
         self.debt
             .saturating_sub((now - self.ended) / RUN_TIME_PER_WAIT_TIME)
-    }
-
-    fn is_saturated_at(&self, now: Instant) -> bool {
-        self.debt_at(now) >= SATURATION_DEBT
     }
 }
 
@@ -151,22 +139,26 @@ impl Waits {
 mod tests {
     use super::*;
 
-    /// Returns whether a thread that waits and runs in turn finds the lock saturated within 100 conflicts.
-    fn saturates(wait_us: u64, run_us: u64) -> bool {
-        let (mut now, mut debt) = (Instant::now(), Duration::ZERO);
-        (0..100).any(|_| {
-            let waits = Waits::new(0, debt, now, now + Duration::from_micros(wait_us));
-            now = waits.ended + Duration::from_micros(run_us);
-            debt = waits.debt_at(now);
-            waits.is_saturated_at(now)
+    /// Returns whether a thread finds a lock saturated if it repeats `steps`. Each is a lock, a wait and a run, in µs.
+    fn saturates(steps: &[(u16, u64, u64)]) -> bool {
+        let (mut now, mut waits) = (Instant::now(), None);
+        steps.iter().cycle().take(1000).any(|&(lock, wait_us, run_us)| {
+            let new = Waits::after_wait(waits, lock, now, now + Duration::from_micros(wait_us));
+            (now, waits) = (new.ended + Duration::from_micros(run_us), Some(new));
+            new.is_saturated(lock)
         })
     }
 
     #[test]
     fn only_frequent_waits_saturate_a_lock() {
-        assert!(saturates(1, 1), "pipelined commands on one key");
-        assert!(saturates(15, 20), "scripts on one key");
-        assert!(!saturates(2, 12), "most of the time goes to the sockets");
-        assert!(!saturates(900, 100), "a long wait now and then");
+        assert!(saturates(&[(0, 1, 1)]), "pipelined commands on one key");
+        assert!(saturates(&[(0, 15, 20)]), "scripts on one key");
+        assert!(
+            saturates(&[(0, 80, 0), (7, 1, 120)]),
+            "long scripts that lock all shards"
+        );
+        assert!(!saturates(&[(0, 2, 12)]), "most of the time goes to the sockets");
+        assert!(!saturates(&[(0, 900, 1000)]), "a long wait now and then");
+        assert!(!saturates(&[(1, 9, 1), (2, 9, 1), (3, 9, 1)]), "many locks");
     }
 }

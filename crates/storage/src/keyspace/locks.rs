@@ -11,10 +11,10 @@ pub(super) use narrow::Remainder;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
-use super::contention::{lock_for, step_aside_if_saturated};
+use super::contention::lock_for;
 use super::{Keyspace, Shard};
 
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
@@ -172,10 +172,6 @@ impl Keyspace {
     }
 
     fn lock_while(&self, set: &ShardSet, give_up: Option<&dyn Fn() -> bool>) -> Option<Locked<'_>> {
-        match set {
-            ShardSet::All => step_aside_if_saturated(self.shards.iter().map(|shard| &shard.0)),
-            ShardSet::Some(shards) => step_aside_if_saturated(self.mutexes(shards)),
-        }
         let mut backoffs = 0;
         loop {
             let may_back_off = backoffs < MAX_BACKOFFS;
@@ -215,10 +211,6 @@ impl Keyspace {
                 }
             }
         }
-    }
-
-    fn mutexes(&self, shards: &[u16]) -> impl Iterator<Item = &Mutex<Shard>> {
-        shards.iter().map(|shard| &self.shards[usize::from(*shard)].0)
     }
 
     #[inline]
@@ -273,7 +265,12 @@ impl Keyspace {
     }
 
     fn wait_briefly(&self, shard: usize) -> Option<MutexGuard<'_, Shard>> {
-        lock_for(&self.shards[shard].0, &self.parked[shard], GIVE_UP_CHECK_INTERVAL)
+        lock_for(
+            &self.shards[shard].0,
+            shard as u16,
+            &self.parked[shard],
+            GIVE_UP_CHECK_INTERVAL,
+        )
     }
 
     fn note_stall(&self) -> StallGuard<'_> {

@@ -183,7 +183,7 @@ fn start_server(
         .directive("auto-aof-rewrite-percentage", "0")
         .directive("repl-diskless-sync-delay", "0");
     if let Some(threads) = contender.threads.0 {
-        options = options.threads(threads.get());
+        options = options.directive("io-threads", &threads.to_string());
     }
     for (name, value) in configuration.directives {
         options = options.directive(name, value);

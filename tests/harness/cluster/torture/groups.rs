@@ -155,7 +155,8 @@ fn setup(settings: &TortureSettings) -> Setup {
         None => Setup::new(Role::Subject)
             .directive("cluster-failover-time", &failover_ms)
             .directive("min-in-sync-replicas", &required_replicas)
-            .directive("threads", "2"),
+            .directive("threads", "2")
+            .directive("io-threads-always-active", "yes"),
         Some(_) => Setup::new(Role::Oracle)
             .directive("cluster-node-timeout", &failover_ms)
             .directive("min-replicas-to-write", &required_replicas)

@@ -14,9 +14,10 @@ fn with_loop(scenario: impl FnOnce(&std::sync::Arc<EventLoop>)) {
         standby_threads: 1,
         stack_bytes: 0,
         on_thread_start: Box::new(|_| {}),
+        on_check: Box::new(|| {}),
     };
     let pool = LoopPool::start(options).expect("threads start");
-    let event_loop = EventLoop::new(Runtime::default(), || {});
+    let event_loop = EventLoop::new(Runtime::default(), Default::default(), || {});
     event_loop.connections.store(2, SeqCst);
     pool.add(&event_loop).expect("threads start");
     scenario(&event_loop);

@@ -265,7 +265,7 @@ impl Connection {
     /// Asks to be woken when the log is durable up to `offset`. Returns `false` if there is no need to wait.
     fn wait_at_gate(&self, offset: u64) -> bool {
         let engine = &self.session.engine;
-        let lane = usize::from(self.lane);
+        let lane = holdfast_base_threads::lanes::current_loop().unwrap_or(0);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
         if engine.gate.request_count(lane) >= COMMIT_THRESHOLD_CLIENTS {
             // Commit the AOF now, because many clients are waiting for it. Normally the commit happens when this thread

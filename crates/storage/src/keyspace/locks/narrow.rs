@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked, step_aside_if_saturated};
+use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
 use crate::keyspace::{Keyspace, Shard};
 
 /// The part of a shard that stays available during a slow command. It holds all keys except those that the slow command
@@ -66,7 +66,6 @@ impl Keyspace {
     /// Returns the first shard that did not become available within about a millisecond.
     pub fn try_lock_keys(&self, shards: &[u16], keys: &[&[u8]]) -> Result<Locked<'_>, u16> {
         self.contended.0.fetch_add(1, Relaxed);
-        step_aside_if_saturated(self.mutexes(shards));
         self.lock_each(shards, |shard| {
             self.lock_remainder(shard, keys)
                 .or_else(|| self.wait_briefly(shard.into()))
