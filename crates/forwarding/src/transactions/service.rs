@@ -14,7 +14,7 @@ use bytes::Bytes;
 use holdfast_base_notify::{Notifier, Subscription};
 use holdfast_base_threads::event_loop;
 use holdfast_cluster_state::{NodeGroupId, NodeId};
-use holdfast_cluster_transactions::{Action, Barrier, GroupId, Limits, Message, Record, Step, Usage};
+use holdfast_cluster_transactions::{Action, Barrier, GroupId, Job, Limits, Message, Record, Step, Usage};
 use holdfast_engine::client::Client;
 use holdfast_engine::memory::Share;
 use holdfast_engine::transactions::Tenure;
@@ -31,8 +31,8 @@ use super::peers::Peers;
 use super::probes::{self, ProbeInput};
 use super::publishing::Publisher;
 use super::{Input, MAX_BYTES, with_worker};
-use crate::Forwarding;
 use crate::placement::{self, HOME_SLOT};
+use crate::{Forwarding, Task};
 
 /// The steps of a transaction, in order, as DEBUG EXIT-BEFORE names them.
 pub const STEPS: [&str; 9] = [
@@ -332,13 +332,21 @@ impl Service {
                             .wait(current_loop(), log_end.max(written), &self.gate_client);
                     }
                 }
-                Action::Read(job, part) => event_loop::spawn(Arc::clone(&participant).read(job, part)),
+                Action::Read(job, part) => spawn_part(
+                    &forwarding,
+                    job,
+                    Box::pin(Arc::clone(&participant).read(job, part)),
+                ),
                 // The reads have made all checks, and the holds have kept them true.
                 Action::Check(job, _) => {
                     transactions.with_primary(|primary| primary.finish(job, Ok(Bytes::new())));
                 }
                 Action::Commit(job, part, record) => {
-                    event_loop::spawn(Arc::clone(&participant).commit(job, part, record));
+                    spawn_part(
+                        &forwarding,
+                        job,
+                        Box::pin(Arc::clone(&participant).commit(job, part, record)),
+                    );
                 }
                 Action::Log(_)
                 | Action::Continue(..)
@@ -348,6 +356,13 @@ impl Service {
             }
         }
         has_actions
+    }
+}
+
+/// Runs a part of a transaction. The parts of different transactions spread over the lanes.
+fn spawn_part(forwarding: &Forwarding, job: Job, part: Task) {
+    if let Some(host) = forwarding.host.upgrade() {
+        host.spawn(job.id.request as usize % forwarding.engine.rows.io_threads, part);
     }
 }
 
