@@ -1,5 +1,6 @@
 //! Tests the standalone port, on which a cluster acts as one standalone server.
 
+mod batches;
 mod documented_limits;
 mod failover;
 mod limits;

@@ -70,10 +70,18 @@ impl Pipelines {
     /// Runs the next round of client number `writer`.
     pub fn write(&self, writer: usize, send: impl SendPipeline) {
         let last = self.lock().rounds[writer];
-        let commands =
-            keys(last).flat_map(|key| [words(&format!("INCR {key}")), words(&format!("GET {key}"))]);
+        let mut commands = Vec::from_iter(
+            keys(last).flat_map(|key| [words(&format!("INCR {key}")), words(&format!("GET {key}"))]),
+        );
+        if last.number % 2 == 1 {
+            // A long run of writes travels as a batch.
+            let passes = [1, 0, 0, 0, 0].into_iter();
+            commands = passes
+                .flat_map(|by| keys(last).map(move |key| words(&format!("INCRBY {key} {by}"))))
+                .collect();
+        }
         let started = Instant::now();
-        let values = numbers(send, &Vec::from_iter(commands));
+        let values = numbers(send, &commands);
         let is_dirty = self.dirty_after.is_some_and(|limit| started.elapsed() >= limit);
         self.lock().end_round(writer, values, is_dirty);
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! intercept  runs a command here, or turns it into requests       queue      the unanswered requests, in order
 //! sending    sends requests to guests, and keeps guests current   receiving  handles what the guests send
-//! reads      finds and splits optimistic reads
+//! reads      finds and splits optimistic reads                batches    sends a run of writes as a transaction
 //! ```
 //!
 //! A command runs here only while the queue is empty. A request in the queue always runs in a guest, even if this node
@@ -11,6 +11,7 @@
 //!
 //! Must not know: the client's socket.
 
+mod batches;
 mod intercept;
 mod queue;
 mod reads;
@@ -59,6 +60,7 @@ pub(crate) struct Entry {
     /// True for a client of the cluster port. Only its transactions, scripts and commands over several slots are relayed.
     is_cluster_client: bool,
     queue: Queue,
+    batch_timing: batches::BatchTiming,
     guests: Vec<RemoteGuest>,
     /// The id of the newest guest.
     last_guest: GuestId,
@@ -146,6 +148,7 @@ impl Entry {
             lane,
             is_cluster_client,
             queue: Queue::default(),
+            batch_timing: batches::BatchTiming::default(),
             guests: Vec::new(),
             last_guest: 0,
             profile: None,

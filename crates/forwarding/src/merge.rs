@@ -92,7 +92,7 @@ fn array_of(elements: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Returns the encoded elements of an array, or `None` for any other reply.
-fn elements(reply: &[u8]) -> Option<Vec<&[u8]>> {
+pub(crate) fn elements(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let (header, mut rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
     let count = usize::try_from(parse_i64(header.strip_prefix(b"*")?.trim_ascii_end())?).ok()?;
     (0..count).map(|_| rest.split_off(..value_bytes(rest)?)).collect()

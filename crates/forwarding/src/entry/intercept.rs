@@ -167,6 +167,9 @@ impl Entry {
         if let Some(mut request) = request {
             (request.is_muted, request.options.caching) = (is_muted, caching);
             request.is_tracked = session.tracks;
+            request.may_join_batch = request.may_write
+                && !request.may_overlap
+                && self.may_join_batch(session, entry, plan.frame, local::view(w));
             match read {
                 Some(OptimisticRead::Split(parts, combine)) => self.queue.push_split(request, parts, combine),
                 Some(OptimisticRead::Whole) => {
@@ -212,6 +215,7 @@ impl Entry {
             (!self.queue.is_empty() && may_overlap(session, entry))
                 || (self.queue.ends_with_optimistic_read()
                     && reads::is_candidate(session, entry, frame, view))
+                || (self.queue.ends_with_possible_batch() && self.may_join_batch(session, entry, frame, view))
         };
         // Admission checks the lease only for commands with keys.
         is_mine && !needs_watcher && !would_overlap() && (!entry.spec.keys.is_empty() || local::is_serving(w))

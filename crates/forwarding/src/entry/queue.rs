@@ -53,6 +53,10 @@ pub(super) struct Request {
     pub is_repeatable: bool,
     /// True for a part of a [split](Stage::Split) read.
     pub is_part_of_read: bool,
+    /// True if the request may become a member of a batch.
+    pub may_join_batch: bool,
+    /// True for the EXEC of a batch. The `queued` requests behind it are its members.
+    pub is_batch: bool,
     /// True if the request need not wait for requests on other guests.
     pub may_overlap: bool,
     /// True if CLIENT REPLY has turned the reply off.
@@ -77,6 +81,8 @@ pub(super) enum Stage {
     Sent(GuestId),
     /// The requests before this one are its parts. It is sent only if one of them fails.
     Split,
+    /// The request is a member of the batch before it. It is sent only if that fails without an effect.
+    Batched,
     Answered,
 }
 
@@ -181,6 +187,7 @@ impl Request {
     pub(super) fn passes_reply_on(&self) -> bool {
         let rare = self.rare.as_ref();
         !self.is_muted
+            && !self.is_batch
             && self.optimism != Optimism::Outdated
             && rare.is_none_or(|rare| rare.part.is_none() && rare.settings.is_empty())
     }
@@ -243,6 +250,11 @@ impl Queue {
         last.is_some_and(|last| last.optimism != Optimism::Off || last.stage == Stage::Split)
     }
 
+    /// Returns `true` if the newest request may join a batch.
+    pub(super) fn ends_with_possible_batch(&self) -> bool {
+        self.requests.back().is_some_and(|last| last.may_join_batch)
+    }
+
     /// Returns a request. Use [`Self::update`] to change the size of its command or reply.
     pub(super) fn get(&mut self, number: u64) -> &mut Request {
         &mut self.requests[(number - self.first) as usize]
@@ -280,6 +292,30 @@ impl Queue {
         self.push(whole);
     }
 
+    /// Puts a batch before its members. No request may have been sent yet, because their numbers change.
+    pub(super) fn insert_batch(&mut self, batch: Request) {
+        for member in self.requests.range_mut(..batch.queued) {
+            (member.stage, member.may_join_batch) = (Stage::Batched, false);
+        }
+        self.bytes += batch.bytes();
+        self.writes_end += 1;
+        self.requests.push_front(batch);
+    }
+
+    /// Passes the reply to a batch on to its members.
+    fn answer_members(&mut self, batch: u64, reply: &[u8]) {
+        let count = self.get(batch).queued;
+        let replies = merge::elements(reply).filter(|replies| replies.len() == count);
+        for (at, member) in (0..count).zip(batch + 1..) {
+            match &replies {
+                Some(replies) => self.answer(member, replies[at]),
+                // Nothing has taken effect, and the error may concern only one member.
+                None if reply.starts_with(b"-EXECABORT") => self.get(member).stage = Stage::Unsent,
+                None => self.answer(member, reply),
+            }
+        }
+    }
+
     /// Adds a reply that this node has produced.
     pub(super) fn push_reply(&mut self, output: Vec<u8>) {
         self.push(Request {
@@ -297,11 +333,15 @@ impl Queue {
             self.resend(number);
             return;
         }
+        if request.is_batch {
+            self.answer_members(number, reply);
+        }
         self.update(number, |request| {
+            request.may_join_batch = false;
             (request.stage, request.command) = (Stage::Answered, Vec::new());
             match request.rare.as_mut().and_then(|rare| rare.part.as_mut()) {
                 Some(part) => part.reply = reply.to_vec(),
-                None if request.is_muted => {}
+                None if request.is_muted || request.is_batch => {}
                 None => request.output = reply.to_vec(),
             }
         });

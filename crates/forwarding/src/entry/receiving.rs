@@ -221,9 +221,11 @@ impl Entry {
         let request = self.queue.get(number);
         let now = *now.get_or_insert_with(Instant::now);
         self.stats.requests += 1;
-        self.stats.micros += request
-            .sent_at
-            .map_or(0, |at| now.saturating_duration_since(at).as_micros() as u64);
+        let taken = now.saturating_duration_since(request.sent_at.unwrap_or(now));
+        self.stats.micros += taken.as_micros() as u64;
+        if request.may_write {
+            self.batch_timing.note_answer(request, taken, now);
+        }
         if is_head && request.passes_reply_on() {
             out.extend_from_slice(reply);
             self.queue.answer(number, &[]);

@@ -105,11 +105,14 @@ impl Entry {
     /// Returns the cause if the next request has no reachable node.
     fn send_requests(&mut self, session: &mut Session, view: &View) -> Result<(), String> {
         let (mut now, mut own_point) = (None, None);
+        self.form_batch(session, view);
         for number in self.queue.next_unsent..self.queue.numbers().end {
             self.queue.next_unsent = number;
             let request = self.queue.get(number);
-            if request.stage != Stage::Unsent {
-                continue;
+            match request.stage {
+                Stage::Unsent => {}
+                Stage::Batched => return Ok(()),
+                Stage::Sent(_) | Stage::Split | Stage::Answered => continue,
             }
             if request
                 .in_doubt_at()
@@ -371,7 +374,7 @@ pub(super) fn invalidate_cache(session: &Session) {
 }
 
 /// Returns the node that is to get a request next.
-fn node_of(request: &Request, view: &View) -> Option<NodeId> {
+pub(super) fn node_of(request: &Request, view: &View) -> Option<NodeId> {
     let state = &view.state;
     let fixed = request
         .rare
