@@ -170,7 +170,8 @@ impl Matrix {
         Ok(Sample {
             cpu_us: cpu_ns as f64 / 1000.0 / run.commands as f64,
             per_second: run.commands as f64 / run.elapsed.as_secs_f64(),
-            is_generator_bound: run.busiest_thread.div_duration_f64(run.elapsed) > 0.95,
+            is_generator_bound: row.workload.rate.is_none()
+                && run.busiest_thread.div_duration_f64(run.elapsed) > 0.95,
         })
     }
 }

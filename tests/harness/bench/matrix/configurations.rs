@@ -13,6 +13,8 @@ pub struct Configuration {
     pub(super) directives: &'static [(&'static str, &'static str)],
     pub(super) topology: Topology,
     pub(super) tls: Option<Tls>,
+    /// True if the servers run on one half of the cores, and the load generator on the other.
+    pub(super) has_own_cores: bool,
     /// Set if the server is filled to `maxmemory` before the load starts.
     pub(super) eviction: Option<Eviction>,
     /// Commands that are sent once, before the clients connect.
@@ -73,6 +75,7 @@ const DEFAULTS: Configuration = Configuration {
     directives: &[],
     topology: Topology::Single,
     tls: None,
+    has_own_cores: false,
     eviction: None,
     setup: "",
     greeting: "",
@@ -101,6 +104,12 @@ const fn tls(name: &'static str, tls: Tls, usual: &'static [Workload]) -> Config
 /// All configurations.
 pub const CONFIGURATIONS: &[Configuration] = &[
     DEFAULTS,
+    Configuration {
+        name: "own cores",
+        usual: &[GET, SET, GET.pipeline(16), JOB_SCRIPT.pipeline(8)],
+        has_own_cores: true,
+        ..DEFAULTS
+    },
     Configuration {
         name: "maxmemory not reached",
         usual: &[SET.pipeline(16)],

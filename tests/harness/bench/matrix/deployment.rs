@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
+use nix::sched::{CpuSet, sched_getaffinity};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::Contender;
@@ -102,6 +104,11 @@ impl Deployment {
             address: self.address,
             tls: self.configuration.tls,
             keys: workload.key_count(),
+            rate: workload.rate,
+            cores: match self.configuration.has_own_cores {
+                true => Some(split_cores()?.1),
+                false => None,
+            },
             may_miss: workload.may_miss || self.configuration.eviction.is_some(),
             groups: self.groups(workload, &commands)?,
         })
@@ -185,6 +192,10 @@ fn start_server(
     if let Some(threads) = contender.threads.0 {
         options = options.directive("io-threads", &threads.to_string());
     }
+    if configuration.has_own_cores {
+        let cores = Vec::from_iter(split_cores()?.0.iter().map(usize::to_string));
+        options = options.wrapper(&["taskset", "--cpu-list", &cores.join(",")]);
+    }
     for (name, value) in configuration.directives {
         options = options.directive(name, value);
     }
@@ -214,6 +225,17 @@ fn start_server(
     let server = Server::start(contender.product.role(), &options)?;
     let address = server.address();
     Ok((server, (address.ip(), tls_port.unwrap_or(address.port())).into()))
+}
+
+/// Returns the cores for the servers, and those for the load generator. They share a single one.
+fn split_cores() -> Result<(Vec<usize>, CpuSet)> {
+    let mut rest = sched_getaffinity(Pid::this())?;
+    let mut cores = Vec::from_iter((0..CpuSet::count()).filter(|core| rest.is_set(*core) == Ok(true)));
+    if cores.len() > 1 {
+        cores.truncate(cores.len() / 2);
+        cores.iter().try_for_each(|core| rest.unset(*core))?;
+    }
+    Ok((cores, rest))
 }
 
 /// Repeats a command until it succeeds, because a new cluster rejects commands for a while.

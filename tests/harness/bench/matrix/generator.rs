@@ -4,6 +4,7 @@
 //!
 //! Must not know: which server it talks to, what the commands mean.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +12,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use mio::{Events, Poll, Token};
+use nix::sched::{CpuSet, sched_setaffinity};
 use nix::time::ClockId;
+use nix::unistd::Pid;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rustls::ClientConfig;
@@ -33,6 +36,10 @@ pub(super) struct Plan {
     /// Random numbers are below this number.
     pub(super) keys: u64,
     pub(super) may_miss: bool,
+    /// Passes per second. With `None`, the clients never pause.
+    pub(super) rate: Option<u32>,
+    /// The cores to which the generator is confined.
+    pub(super) cores: Option<CpuSet>,
     pub(super) groups: Vec<Group>,
 }
 
@@ -70,6 +77,10 @@ struct EventLoop {
     address: SocketAddr,
     keys: u64,
     random: SmallRng,
+    cores: Option<CpuSet>,
+    /// At a fixed rate: the time between the starts of two passes, and the clients that wait for their turn.
+    interval: Option<Duration>,
+    idle: VecDeque<usize>,
     connections: Vec<Connection>,
     buffer: Vec<u8>,
     /// The number of connections that the current phase waits for.
@@ -96,7 +107,7 @@ impl Generator {
     /// Opens all connections, and waits for the replies to their first requests.
     pub(super) fn connect(plan: &Plan) -> Result<Generator> {
         let threads = std::thread::available_parallelism()?.get().div_ceil(2);
-        let loops = (0..threads).map(|index| EventLoop::new(plan, index as u64));
+        let loops = (0..threads).map(|index| EventLoop::new(plan, index as u64, threads as u32));
         let mut loops = loops.collect::<Result<Vec<_>>>()?;
         let groups = plan.groups.iter();
         let members = groups.flat_map(|group| std::iter::repeat_n(group, group.count));
@@ -137,13 +148,16 @@ impl Generator {
 }
 
 impl EventLoop {
-    fn new(plan: &Plan, seed: u64) -> Result<EventLoop> {
+    fn new(plan: &Plan, seed: u64, loops: u32) -> Result<EventLoop> {
         Ok(EventLoop {
             poll: Poll::new()?,
             address: plan.address,
             keys: plan.keys,
             random: SmallRng::seed_from_u64(seed),
             connections: Vec::new(),
+            cores: plan.cores,
+            interval: plan.rate.map(|rate| Duration::from_secs(1) * loops / rate),
+            idle: VecDeque::new(),
             buffer: vec![0; READ_BUFFER_BYTES],
             busy: 0,
             commands: 0,
@@ -172,6 +186,10 @@ impl EventLoop {
     /// Runs the clients until `deadline`. Returns the CPU time of this thread, which must be new.
     fn run(&mut self, deadline: Instant) -> Result<Duration> {
         self.commands = 0;
+        self.idle.clear();
+        if let Some(cores) = &self.cores {
+            sched_setaffinity(Pid::from_raw(0), cores)?;
+        }
         for index in 0..self.connections.len() {
             match self.connections[index].kind {
                 Kind::Client { .. } => self.busy += 1,
@@ -180,12 +198,31 @@ impl EventLoop {
             }
             self.start_pass(index)?;
         }
+        if let Some(interval) = self.interval {
+            self.drive_at_fixed_rate(interval, deadline)?;
+        }
         self.drive(deadline)?;
         // A loop without clients still has to serve its subscribers and consumers.
         while let Some(left) = deadline.checked_duration_since(Instant::now()) {
             self.handle_events(&mut Events::with_capacity(1024), left, deadline)?;
         }
         Ok(ClockId::CLOCK_THREAD_CPUTIME_ID.now()?.into())
+    }
+
+    /// Starts a pass once per `interval`. It spins in between, because sleeping would bunch the requests.
+    fn drive_at_fixed_rate(&mut self, interval: Duration, deadline: Instant) -> Result<()> {
+        let (mut events, mut due) = (Events::with_capacity(1024), Instant::now());
+        while Instant::now() < deadline {
+            self.handle_events(&mut events, Duration::ZERO, deadline)?;
+            if Instant::now() >= due
+                && let Some(index) = self.idle.pop_front()
+            {
+                due += interval;
+                self.busy += 1;
+                self.start_pass(index)?;
+            }
+        }
+        Ok(())
     }
 
     fn drain_subscribers(&mut self) -> Result<()> {
@@ -240,6 +277,10 @@ impl EventLoop {
         match kind {
             _ if *step == 0 => self.busy -= 1,
             _ if step + 1 < requests.len() => self.start_request(index, step + 1)?,
+            Kind::Client { .. } if self.interval.is_some() => {
+                self.busy -= 1;
+                self.idle.push_back(index);
+            }
             Kind::Client { .. } if has_time => self.start_pass(index)?,
             Kind::Consumer => self.start_pass(index)?,
             Kind::Client { .. } | Kind::Subscriber => self.busy -= 1,

@@ -22,6 +22,8 @@ pub struct Workload {
     pub(super) value_bytes: usize,
     pub(super) pipeline: usize,
     pub(super) clients: usize,
+    /// Passes per second of all clients together. With `None`, each client starts its next pass at once.
+    pub(super) rate: Option<u32>,
     pub(super) audience: Audience,
     /// True if each pass uses a new connection.
     pub(super) reconnects: bool,
@@ -65,6 +67,13 @@ impl Workload {
         Workload { clients, ..self }
     }
 
+    pub(super) const fn rate(self, per_second: u32) -> Workload {
+        Workload {
+            rate: Some(per_second),
+            ..self
+        }
+    }
+
     pub(super) const fn value_bytes(self, value_bytes: usize) -> Workload {
         Workload { value_bytes, ..self }
     }
@@ -103,6 +112,9 @@ impl fmt::Display for Workload {
         }
         if self.pipeline > 1 {
             write!(f, "; pipeline {}", self.pipeline)?;
+        }
+        if let Some(rate) = self.rate {
+            write!(f, "; {rate} per second")?;
         }
         match self.clients {
             1 => f.write_str("; 1 client"),
@@ -158,6 +170,7 @@ const BASE: Workload = Workload {
     value_bytes: 256,
     pipeline: 1,
     clients: 50,
+    rate: None,
     audience: Audience::None,
     reconnects: false,
     writes: true,
@@ -307,11 +320,13 @@ const DJANGO: Workload = Workload {
 };
 
 /// The workloads that a default run measures with the default configuration.
-pub(super) const USUAL_WORKLOADS: &[Workload] = WORKLOADS.split_at(26).0;
+pub(super) const USUAL_WORKLOADS: &[Workload] = WORKLOADS.split_at(28).0;
 
 /// All workloads. The usual ones come first.
 pub const WORKLOADS: &[Workload] = &[
     GET,
+    GET.rate(1000),
+    GET.rate(20_000),
     GET.clients(1),
     GET.clients(5000),
     GET.pipeline(16),
