@@ -41,8 +41,8 @@ impl SizeLimit {
         match (bytes <= self.bytes, self.is_command_budget) {
             (true, _) => Ok(()),
             (false, true) => Err(CmdError::MemoryLimit),
-            (false, false) => Err(CmdError::msg(
-                "ERR the value would be larger than proto-max-bulk-len or 2 GiB",
+            (false, false) => Err(CmdError::WorkLimit(
+                "ERR the value would be larger than proto-max-bulk-len or 2 GiB".into(),
             )),
         }
     }

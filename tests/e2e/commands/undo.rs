@@ -346,7 +346,7 @@ fn a_reload_commits_the_commands_before_it_and_their_replies_arrive() -> Result<
 }
 
 #[test]
-fn a_json_change_beyond_the_fixed_limit_undoes_its_transaction() -> Result<()> {
+fn a_change_beyond_a_fixed_limit_undoes_its_transaction() -> Result<()> {
     let server = Server::subject()?;
     let client = &mut server.connect()?;
     run(
@@ -354,14 +354,16 @@ fn a_json_change_beyond_the_fixed_limit_undoes_its_transaction() -> Result<()> {
         &format!("RPUSH jobs a; JSON.SET j $ [{}0]", "0,".repeat(1000)),
     )?;
     let text = format!("\"{}\"", "x".repeat(100_000));
-    client.pipeline(&[
-        vec!["MULTI"],
-        vec!["LPOP", "jobs"],
+    run(client, "CONFIG SET proto-max-bulk-len 1mb")?;
+    for change in [
         vec!["JSON.SET", "j", "$[*]", &text],
-    ])?;
-    let reply = client.command("EXEC")?;
-    ensure!(reply.is_error_among(&["EXECABORT"]), "{reply:?}");
-    assert_eq!(client.command("LLEN jobs")?.integer(), Some(1));
+        vec!["CMS.INITBYDIM", "sketch", "1000000", "5"],
+    ] {
+        client.pipeline(&[vec!["MULTI"], vec!["LPOP", "jobs"], change])?;
+        let reply = client.command("EXEC")?;
+        ensure!(reply.is_error_among(&["EXECABORT"]), "{reply:?}");
+        assert_eq!(client.command("LLEN jobs")?.integer(), Some(1));
+    }
     Ok(())
 }
 
