@@ -169,6 +169,17 @@ fn a_disk_that_hangs_delays_only_the_readers_of_its_values() -> Result<()> {
     assert_eq!(ask::text(other, "INCR {k0}n")?, ":1");
     other.text(&["CONFIG", "SET", "tier-read-timeout", "50"])?;
     assert!(reply(other, "GET k1")?.contains("tier-read-timeout"));
+    // A request whose read times out deletes nothing.
+    other.pipeline(&[
+        vec!["MULTI"],
+        vec!["DEL", "k2"],
+        vec!["GET", "k1"],
+        vec!["DEL", "k1"],
+    ])?;
+    assert!(reply(other, "EXEC")?.contains("tier-read-timeout"));
+    let script = "EVAL \"redis.call('DEL', 'k2') redis.pcall('GET', 'k1') redis.call('DEL', 'k1')\" 0";
+    assert!(reply(other, script)?.contains("tier-read-timeout"));
+    assert_eq!(ask::text(other, "EXISTS k1 k2")?, ":2");
     other.text(&["CONFIG", "SET", "tier-read-timeout", "30000"])?;
     hanging.end()?;
     assert!(!client.receive()?.is_error());

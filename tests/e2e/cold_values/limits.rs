@@ -8,7 +8,8 @@ use holdfast_tests::wait::wait_until;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{MAXMEMORY, fill, tiered, wait_until_within_maxmemory};
+use super::{KEYS, MAXMEMORY, fill, tiered, value, verify, wait_until_within_maxmemory};
+use crate::persistence::backup::support as backup;
 
 #[test]
 fn a_transaction_whose_read_fails_does_not_trim_the_list() -> Result<()> {
@@ -142,5 +143,29 @@ fn a_writer_that_waits_is_not_read_ahead() -> Result<()> {
     let value = "v".repeat(10_000);
     let commands = Vec::from_iter((0..3000).map(|_| vec!["RPUSH", "q", &value]));
     assert_eq!(client.pipeline(&commands)?[2999].integer(), Some(3000));
+    Ok(())
+}
+
+#[test]
+fn a_cache_keeps_its_keys_through_a_backup_and_restores_a_list_larger_than_its_memory() -> Result<()> {
+    let (_dir, destination) = backup::directory()?;
+    let options = tiered()
+        .directive("maxmemory-policy", "allkeys-lru")
+        .directive("backup-destination", &destination);
+    let (server, target) = (
+        Server::start(Role::Subject, &options)?,
+        Server::start(Role::Subject, &options)?,
+    );
+    let client = &mut server.connect()?;
+    fill(client, 0..500, 0)?;
+    for item in 0..KEYS {
+        ensure!(!client.call(&["RPUSH", "list", &value(item, 0)])?.is_error());
+    }
+    backup::back_up(&server)?;
+    backup::restore(&destination, &target, &[])?;
+    for client in [client, &mut target.connect()?] {
+        verify(client, 0..500, 0)?;
+        assert_eq!(client.command("LLEN list")?.integer(), Some(KEYS as i64));
+    }
     Ok(())
 }
