@@ -70,6 +70,15 @@ pub fn wake_after_ready_tasks(waker: Waker) {
     });
 }
 
+/// Returns `true` if other tasks are ready to run on this thread's event loop.
+pub fn has_ready_tasks() -> bool {
+    CURRENT.with_borrow(|current| {
+        current
+            .as_ref()
+            .is_some_and(|event_loop| !event_loop.queue.lock().tasks.is_empty())
+    })
+}
+
 /// Returns `true` if this thread is running an async task, or a job that a task awaits. A panic then ends the task or
 /// the job, but not the server. Returns `false` in a task of [`crate::control::spawn`], which has no owner.
 pub fn in_task() -> bool {

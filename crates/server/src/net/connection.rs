@@ -77,6 +77,8 @@ pub struct Connection {
     socket_loop: Option<u16>,
     /// True if the last read went directly into a large argument.
     has_read_big_arg: bool,
+    /// True for the rest of a poll in which a reply was deferred. See [`Self::should_defer_reply`].
+    defers_reply: bool,
     closing: bool,
     eof: bool,
     /// `Some` after the client has become a replica. The task then continues as a [`ReplicaLink`].
@@ -124,6 +126,7 @@ impl Connection {
             waiting: Waiting::Nothing,
             socket_loop,
             has_read_big_arg: false,
+            defers_reply: false,
             closing: false,
             eof: false,
             attached: None,
@@ -157,6 +160,7 @@ impl Connection {
     /// Runs until there is nothing to do. Returns `Ready` when the connection is finished.
     fn poll_all(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.session.client.waker.register(cx.waker());
+        self.defers_reply = false;
         for _ in 0..MAX_READS_PER_POLL {
             if self.attached.is_some() {
                 return Poll::Ready(());
@@ -250,6 +254,10 @@ impl Connection {
                 };
             }
             match ready!(self.poll_serve(cx)) {
+                Ok(true) if self.defers_reply => {
+                    event_loop::wake_after_ready_tasks(cx.waker().clone());
+                    return Poll::Pending;
+                }
                 Ok(true) => {}
                 Ok(false) if self.owes_replies() => self.eof = true,
                 Ok(false) | Err(_) => return Poll::Ready(()),
@@ -338,6 +346,8 @@ impl Connection {
             if self.has_mail() && matches!(flow, Flow::Continue | Flow::Close) {
                 self.note_mail(client.take_mail(w.reply.buffer()));
             }
+            self.defers_reply =
+                input.is_empty() && matches!(flow, Flow::Continue) && self.should_defer_reply(w);
             self.send_reply(w, cx);
             match flow {
                 // A reply may have been dropped, so the client would take the next one for it.

@@ -7,8 +7,11 @@ use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use holdfast_base_threads::{event_loop, lanes};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::Open;
+use holdfast_engine::observe::runs_script;
+use holdfast_engine::registry::Registry;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
 use holdfast_persistence::aof::commit::COMMIT_THRESHOLD_CLIENTS;
@@ -78,7 +81,10 @@ impl Connection {
             return;
         }
         let mut done = 0;
-        if self.pending() == 0 && reply_dependency == Awaits::Nothing && !self.session.client.is_publishing()
+        if self.pending() == 0
+            && !self.defers_reply
+            && reply_dependency == Awaits::Nothing
+            && !self.session.client.is_publishing()
         {
             let end = w.reply.len().min(MAX_WRITE_BYTES);
             while done < end {
@@ -122,6 +128,17 @@ impl Connection {
             .client
             .output
             .store(self.pending(), Ordering::Relaxed);
+    }
+
+    /// Returns `true` if the reply to a script should wait until the other ready connections have run. Sending it now would
+    /// push the interpreter out of the CPU's caches before the next script.
+    pub(super) fn should_defer_reply(&self, w: &Worker) -> bool {
+        /// A longer reply is not worth copying.
+        const MAX_DEFERRED_BYTES: usize = 16 << 10;
+        let last = Registry::get().by_id(self.session.client.last_command.load(Ordering::Relaxed));
+        last.is_some_and(runs_script)
+            && (1..=MAX_DEFERRED_BYTES).contains(&w.reply.len())
+            && event_loop::has_ready_tasks()
     }
 
     /// Determines when the replies in the worker's buffer may be sent. They depend on this client's own writes, and on
@@ -230,7 +247,10 @@ impl Connection {
                     .client
                     .last_active_ms
                     .store(steady_ms, Ordering::Relaxed);
-                Worker::with(|w, _| w.counters.net_out += n as u64);
+                Worker::with(|w, _| {
+                    w.counters.net_out += n as u64;
+                    w.counters.writes += 1;
+                });
                 self.session.client.count_sent(n);
                 if n == MAX_WRITE_BYTES {
                     cx.waker().wake_by_ref();
@@ -265,7 +285,7 @@ impl Connection {
     /// Asks to be woken when the log is durable up to `offset`. Returns `false` if there is no need to wait.
     fn wait_at_gate(&self, offset: u64) -> bool {
         let engine = &self.session.engine;
-        let lane = holdfast_base_threads::lanes::current_loop().unwrap_or(0);
+        let lane = lanes::current_loop().unwrap_or(0);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
         if engine.gate.request_count(lane) >= COMMIT_THRESHOLD_CLIENTS {
             // Commit the AOF now, because many clients are waiting for it. Normally the commit happens when this thread
