@@ -236,7 +236,7 @@ fn a_refusal_does_not_depend_on_the_samples_of_a_forbidden_key() -> Result<()> {
         run(
             owner,
             [
-                "CONFIG SET command-memory-limit 1mb",
+                "CONFIG SET reserve-shares 'commands 2mb'",
                 "TS.ADD open 0 0 LABELS a b",
                 "TS.ADD secret 0 7 LABELS a b",
                 "TS.ADD secret 999999999 7",

@@ -105,7 +105,7 @@ pub fn run_products(plans: &[Plan], only: &str, search_timeout_ms: u64) -> Resul
             client.command("MEMORY PURGE")?;
             let settings = format!(
                 "CONFIG SET maxmemory {PRODUCTS_MAXMEMORY_MB}mb maxmemory-policy allkeys-lru search-default-dialect 2 \
-                 search-timeout {search_timeout_ms} command-memory-limit 16mb search-total-memory-limit 32mb"
+                 search-timeout {search_timeout_ms} reserve-shares 'commands 32mb queries 32mb'"
             );
             crate::ask::text(&mut client, &settings)?;
             let ours = measure::run(&mut server, Role::Subject, line, plan)

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::crash;
-use holdfast_engine::memory::Share;
 use holdfast_replication::Replication;
 use parking_lot::{Condvar, Mutex};
 
@@ -191,14 +190,14 @@ impl Archiver {
         }
         let recorder = recorder.get_or_insert_default();
         recorder.record(&self.replication, is_last);
-        let dropped = recorder.trim(&engine.config, engine.share(Share::Log));
+        let dropped = recorder.trim(&engine.config, recorder::buffer_limit(engine));
         let mut state = self.state.lock();
         (state.is_serving, state.buffer_bytes) = (recorder.is_serving, recorder.queued_bytes);
         if !state.is_serving {
             (state.is_checked, state.has_gap, state.needs_backup) = (false, false, None);
         } else if let Some(dropped) = dropped {
             state.note_gap(&format!(
-                "the writes after {} exceed backup-log-buffer-limit, because the store is down or too slow",
+                "the writes after {} exceed 'reserve-shares log', because the store is down or too slow",
                 catalog::format_time(dropped.start_ms)
             ));
         }
@@ -249,7 +248,7 @@ impl Archiver {
                 .replace(self.replication.engine.steady_ms())
                 .is_none()
         {
-            tracing::warn!(%error, "Failed to archive the log. It stays in memory up to backup-log-buffer-limit");
+            tracing::warn!(%error, "Failed to archive the log. It stays in memory up to 'reserve-shares log'");
         }
         state.is_running = false;
         self.upload_ended.notify_all();

@@ -19,7 +19,7 @@ pub enum CmdError {
     #[error("ERR syntax error")]
     Syntax,
     /// The command needs more memory than `Ctx::memory_limit` allows.
-    #[error("ERR the command needs more memory than command-memory-limit allows")]
+    #[error("ERR the command needs more memory than 'reserve-shares commands' allows")]
     MemoryLimit,
     /// The reserve has no room for the request.
     #[error(transparent)]

@@ -28,7 +28,7 @@ pub struct Limits {
     pub hll_sparse_max_bytes: usize,
     /// Maximum length of a string value, in bytes (`proto-max-bulk-len`).
     pub max_string: usize,
-    /// The memory budget of one command, in bytes (`command-memory-limit`). Handlers use `Ctx::memory_limit`.
+    /// The memory budget of one command, in bytes. Handlers use `Ctx::memory_limit`.
     pub command_memory_bytes: usize,
     /// True if `maxmemory-policy` is an LFU policy. Affects OBJECT FREQ and OBJECT IDLETIME.
     pub lfu: bool,

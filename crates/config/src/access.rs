@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_base_memory::reserve::Share;
+
 use super::composite::{OutputClass, OutputLimit};
 use super::{Config, Param};
 
@@ -67,6 +69,12 @@ impl Config {
             soft_bytes: cells[1].load(Ordering::Relaxed),
             soft_seconds: cells[2].load(Ordering::Relaxed),
         }
+    }
+
+    /// Returns the size that `reserve-shares` gives to a share, in bytes, without taking a lock.
+    pub fn reserve_share(&self, share: Share) -> Option<u64> {
+        let bytes = self.shares[share as usize].load(Ordering::Relaxed);
+        (bytes != 0).then_some(bytes)
     }
 
     /// Yields the arguments of each `rename-command` line, in order.

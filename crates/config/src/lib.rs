@@ -26,6 +26,7 @@ mod row;
 mod rules;
 mod sample;
 mod set;
+mod shares;
 mod spelling;
 mod value;
 mod version;
@@ -43,6 +44,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use holdfast_base_memory::reserve::Share;
 use holdfast_storage::glob;
 use parking_lot::{Mutex, RwLock};
 
@@ -72,11 +74,13 @@ pub use version::{BUILD_ID, GIT_SHA, REDIS_VERSION, version_line};
 /// ints  [AtomicI64; rows]          numbers, booleans, choices, flags; 0 for text directives
 /// texts [RwLock<Arc<[u8]>>; rows]  text values; empty for numeric directives
 /// limits                           a numeric copy of client-output-buffer-limit
+/// shares                           a numeric copy of reserve-shares
 /// ```
 pub struct Config {
     ints: Box<[AtomicI64]>,
     texts: Box<[RwLock<Arc<[u8]>>]>,
     limits: [[AtomicU64; 3]; 3],
+    shares: [AtomicU64; Share::ALL.len()],
     /// The arguments of directives that can only be given at startup, such as `rename-command` and `user`.
     lines: Vec<(Param, Vec<Vec<u8>>)>,
     /// Names of the directives that were given at startup but have no effect.
@@ -122,6 +126,7 @@ impl Config {
                 .map(|_| RwLock::new(Arc::from(&b""[..])))
                 .collect(),
             limits: Default::default(),
+            shares: Default::default(),
             lines: settings.lines,
             unused: settings.unused,
             module_directives: settings.module_directives,
@@ -288,6 +293,11 @@ impl Config {
             ConfigValue::Text(text) => {
                 if param == Param::ClientOutputBufferLimit {
                     self.put_limits(&composite::output_limits(text));
+                } else if param == Param::ReserveShares {
+                    let sizes = shares::parse(text).expect("a value is checked before it is stored");
+                    for (cell, bytes) in self.shares.iter().zip(sizes) {
+                        cell.store(bytes, Ordering::Relaxed);
+                    }
                 }
                 *self.texts[param as usize].write() = text.clone();
             }

@@ -204,10 +204,6 @@ table! {
     BackupKeep, backup_keep: u64 => Directive::new("backup-keep", uint64(0, INT_MAX), "0",
         "Number of recent backups to keep, and of days whose first backup is kept. The others are deleted after each \
          successful backup. 0 keeps all.").protected();
-    BackupLogBufferLimit, backup_log_buffer_limit: u64 =>
-        Directive::new("backup-log-buffer-limit", MEMORY_U64, "134217728",
-        "Bytes of the log that may wait in memory for the backup-destination. Beyond that, or beyond 16 % of the reserve \
-            beside maxmemory, the archive gets a gap.");
     BackupLogInterval, backup_log_interval_s: i64 => Directive::new("backup-log-interval", int(0, 600), "0",
         "Seconds between uploads of the log to the backup-destination, for `holdfast restore --until`. 0 turns them \
          off.");
@@ -410,10 +406,6 @@ table! {
     ClusterVoting, cluster_voting: ClusterVoting => Directive::new("cluster-voting", choice(), "auto",
         "When this node may be a Raft voter. `auto` prefers nodes with data. `as-primary` votes only as the primary \
          of slots. `witness` votes without data, and automatic formation gives it none.").identity();
-    CommandMemoryLimit, command_memory_limit: usize => Directive::new("command-memory-limit", size(0, SIZE_MAX), "0",
-        "Maximum memory that one JSON, array, vector set, filter, sketch or time series command may need, and that one key may \
-         take in search indexes. Also limits the cold values that one command loads. All running commands together take at most twice as much temporary memory. 0 means \
-        7 % of the reserve beside maxmemory, at most 512 MiB.");
     CommandlogLargeReplyMaxLen, commandlog_large_reply_max_len: usize =>
         Directive::new("commandlog-large-reply-max-len", count(0, LONG_MAX), "128",
         "Maximum large-reply entries in COMMANDLOG.");
@@ -555,9 +547,6 @@ table! {
         "Give scripts access to getfenv, setfenv and newproxy.")
         .hidden().protected().unsupported("the Lua sandbox is not configurable")
         .alias("lua-enable-deprecated-api");
-    LuaMemoryLimit, lua_memory_limit: u64 => Directive::new("lua-memory-limit", bytes(0, SIZE_MAX), "0",
-        "Maximum bytes for running scripts. A script that exceeds it is undone. 0 means 8 % of the reserve beside maxmemory, \
-         at most 1gb.");
     Masterauth, masterauth: Arc<[u8]> =>
         Directive::new("masterauth", SECRET, "", "Password for authenticating to the primary.")
         .alias("primaryauth");
@@ -689,10 +678,6 @@ table! {
     ReplDisklessSyncMaxReplicas, repl_diskless_sync_max_replicas: usize =>
         Directive::new("repl-diskless-sync-max-replicas", count(0, INT_MAX), "0",
         "Start a diskless sync early once this many replicas are waiting; 0 always waits for the full delay.");
-    ReplFullSyncBuffer, repl_full_sync_buffer: u64 => Directive::new("repl-full-sync-buffer", bytes(0, SIZE_MAX), "0",
-        "Bytes of log and old values to buffer for replicas during a full sync. Writers are throttled before \
-         the limit is reached, and a replica is disconnected at twice the limit; 0 means 64 MB plus 5 % of \
-         used memory, but at most 8 % of the reserve beside maxmemory.");
     ReplMptcp => Directive::new("repl-mptcp", BOOL, "no",
         "Connect to the primary over Multipath TCP.").fixed().ignored(NO_MPTCP);
     ReplPingReplicaPeriod, repl_ping_replica_period_s: i64 =>
@@ -710,7 +695,7 @@ table! {
         Directive::new("replica-announced", BOOL, "yes", "Let Sentinel list this replica.");
     ReplicaFullSyncBufferLimit => Directive::new("replica-full-sync-buffer-limit", size(0, SIZE_MAX), "0",
         "Bytes of writes that a replica buffers during a full synchronization.")
-        .ignored("the primary buffers these writes; see repl-full-sync-buffer");
+        .ignored("the primary buffers these writes; see reserve-shares");
     ReplicaIgnoreDiskWriteErrors => Directive::new("replica-ignore-disk-write-errors", BOOL, "no",
         "Keep a replica running after disk errors.").ignored("a replica always logs the error and continues");
     ReplicaIgnoreMaxmemory, replica_ignore_maxmemory: bool => Directive::new("replica-ignore-maxmemory", BOOL, "yes",
@@ -739,6 +724,10 @@ table! {
          commands behave.").check(version_number);
     Requirepass, requirepass: Arc<[u8]> =>
         Directive::new("requirepass", SECRET, "", "Password of the default user; empty means none.");
+    ReserveShares => Directive::new("reserve-shares", words(64), "",
+        "Sizes that replace shares of the reserve beside maxmemory, as in `scripts 2gb queries 500mb`. The names are \
+         commands, log, queries, scripts and snapshot. A share that is not named follows `maxmemory` \
+         (docs/guide/memory.md).").check(super::shares::check);
     SanitizeDumpPayload => Directive::new("sanitize-dump-payload", choice::<Sanitize>(), "no",
         "Which RESTORE payloads and files are fully validated on load.")
         .ignored("payloads are always checked in depth");
@@ -767,15 +756,8 @@ table! {
         "Minimum number of bytes in a prefix, suffix or infix term of a query.");
     SearchOnTimeout, search_on_timeout: SearchOnTimeout => Directive::new("search-on-timeout", choice(), "fail",
         "What a query does when it times out: `fail` replies with an error, `return` with the results so far.");
-    SearchQueryMemoryLimit, search_query_memory_limit: usize =>
-        Directive::new("search-query-memory-limit", size(0, SIZE_MAX), "1073741824",
-        "Maximum memory of one query; 0 leaves only search-total-memory-limit.");
     SearchTimeout, search_timeout_ms: u64 => Directive::new("search-timeout", uint64(0, LONG_MAX), "5000",
         "Milliseconds that a query may take unless it has a TIMEOUT argument; 0 means no limit.");
-    SearchTotalMemoryLimit, search_total_memory_limit: u64 =>
-        Directive::new("search-total-memory-limit", bytes(0, SIZE_MAX), "0",
-        "Maximum memory of all queries and cursors, in addition to maxmemory. One query, or one user's cursors, may \
-         take half of what is left. 0 means 10 % of the reserve beside maxmemory.");
     SentinelMasterName, sentinel_master_name: String => Directive::new("sentinel-master-name", TEXT, "mymaster",
         "Name under which clients of the sentinel port ask for the primary.").check(master_name).fixed();
     SentinelPassword, sentinel_password: Arc<[u8]> => Directive::new("sentinel-password", SECRET, "",
@@ -822,13 +804,6 @@ table! {
     SlowlogMaxLen, slowlog_max_len: usize =>
         Directive::new("slowlog-max-len", count(0, LONG_MAX), "128", "Maximum entries in SLOWLOG.")
         .alias("commandlog-slow-execution-max-len");
-    SnapshotBufferLimit, snapshot_buffer_limit: u64 => Directive::new("snapshot-buffer-limit", bytes(0, SIZE_MAX), "0",
-        "Maximum bytes of old values kept for a running snapshot. Writers are throttled above half of this \
-         limit; 0 means 40 MB plus 4 % of used memory but at most 6 % of the reserve beside maxmemory, or the free memory \
-         while the disk is stalled.");
-    SnapshotHoldTimeout, snapshot_hold_timeout: Duration =>
-        Directive::new("snapshot-hold-timeout", millis(0, INT_MAX), "2000",
-        "Milliseconds a stalled snapshot may block writers before it is aborted; 0 means no limit.");
     SocketMarkId => Directive::new("socket-mark-id", int(0, u32::MAX as i64), "0",
         "Mark of listening sockets for packet filters.").fixed()
         .ignored("sockets are not marked");
@@ -872,8 +847,6 @@ table! {
         "Let an AOF rewrite refer to the values in `tier-dir` instead of copying them. A start then needs both directories.");
     TierMaxSize, tier_max_size: u64 => Directive::new("tier-max-size", MEMORY_U64, "0",
         "Limit of the files in `tier-dir`, in bytes; 0 means half of the space that is free at the start.");
-    TierReadThreads, tier_read_threads: usize => Directive::new("tier-read-threads", count(1, 128), "16",
-        "Number of values that are read from `tier-dir` at the same time.").fixed();
     TierReadTimeout, tier_read_timeout: Duration => Directive::new("tier-read-timeout", millis(1, INT_MAX), "1000",
         "Milliseconds after which a read from `tier-dir` fails with IOERR.");
     TierSkipUnreadable, tier_skip_unreadable: bool => Directive::new("tier-skip-unreadable", BOOL, "no",
@@ -901,7 +874,7 @@ table! {
     TlsClientKeyFile, tls_client_key_file: String =>
         Directive::new("tls-client-key-file", TEXT, "", "Private key of outgoing connections.").reread().fallible();
     TlsClientKeyFilePass, tls_client_key_file_pass: Arc<[u8]> =>
-        Directive::new("tls-client-key-file-pass", SECRET, "", "Password for `tls-key-file`.").fallible();
+        Directive::new("tls-client-key-file-pass", SECRET, "", "Password for `tls-client-key-file`.").fallible();
     TlsCluster, tls_cluster: bool =>
         Directive::new("tls-cluster", BOOL, "no", "Use TLS between the nodes of a cluster, and to the target of MIGRATE.")
         .fallible();

@@ -48,7 +48,7 @@ pub struct ChangeContext<'a, 'k> {
     pub client_id: u64,
     /// The calling thread's index in per-thread arrays. See [`crate::rows`].
     pub row: usize,
-    /// The effective value of `command-memory-limit`, in bytes.
+    /// The memory limit of one command, in bytes.
     pub memory_limit_bytes: usize,
     /// True if more changes can follow before the shards are unlocked. Except in a tracked read, all shards are then
     /// locked.

@@ -112,7 +112,7 @@ pub fn start(engine: &Arc<Engine>) -> Result<(), String> {
         Directory::open(&path)
             .and_then(|files| {
                 cold.tier
-                    .use_disk(&engine.keyspace, files, config.tier_read_threads())
+                    .use_disk(&engine.keyspace, files, read_threads(config.io_threads()))
             })
             .map_err(|error| format!("Cannot use {} as tier-dir: {error}", path.display()))?;
         cold.can_make_room.store(true, Relaxed);
@@ -126,6 +126,11 @@ pub fn start(engine: &Arc<Engine>) -> Result<(), String> {
     let cooler = cooler.map_err(|error| format!("Cannot start a thread: {error}"))?;
     cold.cooler.get_or_init(|| cooler.thread().clone());
     Ok(())
+}
+
+/// Returns the number of reads from disk that run at the same time. They mostly wait, so each worker gets several.
+fn read_threads(workers: usize) -> usize {
+    (8 * workers).clamp(16, 128)
 }
 
 /// Applies [`DIRECTIVES`].

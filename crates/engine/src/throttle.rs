@@ -17,11 +17,11 @@ pub enum Cause {
     /// Clients write faster than the disk can store the append-only file.
     AppendOnlyFile,
     /// The snapshot buffer, which keeps the old values of overwritten keys, has reached half of
-    /// `snapshot-buffer-limit`. Writers are delayed briefly.
+    /// `reserve-shares snapshot`. Writers are delayed briefly.
     Snapshot,
     /// Too much of the replication log is piling up for a replica that is still in a full sync.
     FullSync,
-    /// The snapshot buffer, which keeps the old values of overwritten keys, has reached `snapshot-buffer-limit`.
+    /// The snapshot buffer, which keeps the old values of overwritten keys, has reached `reserve-shares snapshot`.
     SnapshotFull,
     /// The reserve is used up by values that wait to be freed or saved.
     Memory,

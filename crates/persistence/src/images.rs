@@ -3,7 +3,7 @@
 //!
 //! - Up to half of the limit, writers are not throttled.
 //! - Above half of the limit, each batch of writes waits for one timer tick. This gives the scan more CPU time.
-//! - At the limit, writers wait until there is space. If that takes longer than `snapshot-hold-timeout`, the snapshot
+//! - At the limit, writers wait until there is space. If that takes longer than `MAX_BLOCKING_TIME`, the snapshot
 //!   fails and the writers resume.
 //!
 //! Throttling cannot help a scan that is blocked by a stalled disk. During such a stall, the default limit grows into
@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_engine::throttle::Throttle;
 use holdfast_engine::{Engine, memory};
@@ -23,12 +23,14 @@ use parking_lot::Mutex;
 use crate::Persistence;
 use crate::snapshots::Purpose;
 
-/// Fixed part of the default `snapshot-buffer-limit`, in bytes. The default is this value plus `used_memory /
+/// Fixed part of the default limit, in bytes. The default is this value plus `used_memory /
 /// USED_MEMORY_DIVISOR`, measured when the snapshot starts.
 const DEFAULT_BASE_BYTES: u64 = 40 << 20;
 const USED_MEMORY_DIVISOR: u64 = 25;
 /// The disk counts as stalled if the scan has not come back from it for this long, in ms.
 const STALL_MS: i64 = 100;
+/// A snapshot that blocks writers for this long is aborted.
+const MAX_BLOCKING_TIME: Duration = Duration::from_secs(2);
 
 /// Tracks the memory used by old values that are kept for the running snapshot.
 #[derive(Debug, Default)]
@@ -91,7 +93,8 @@ impl Images {
     fn follow_disk(&self, persistence: &Persistence) {
         let to_disk = [Purpose::Save, Purpose::BackgroundSave, Purpose::Rewrite];
         let engine = &persistence.engine;
-        if persistence.snapshots.running_for(&to_disk).is_none() || engine.config.snapshot_buffer_limit() != 0
+        if persistence.snapshots.running_for(&to_disk).is_none()
+            || engine.config.reserve_share(memory::Share::Snapshot).is_some()
         {
             return;
         }
@@ -131,22 +134,19 @@ impl Images {
     }
 }
 
-/// Returns the memory limit for old values kept for a snapshot (`snapshot-buffer-limit`), in bytes.
+/// Returns the memory limit for old values kept for a snapshot (`reserve-shares snapshot`), in bytes.
 pub fn limit(persistence: &Persistence) -> u64 {
-    match persistence.engine.config.snapshot_buffer_limit() {
-        0 => (DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR)
-            .min(persistence.engine.share(memory::Share::Snapshot)),
-        bytes => bytes,
-    }
+    let wanted_bytes = DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR;
+    persistence
+        .engine
+        .share_up_to(memory::Share::Snapshot, wanted_bytes)
 }
 
 /// Adapts the limit, and abandons a snapshot that has blocked writers for too long. Runs on every tick.
 pub fn cron(persistence: &Persistence) {
     let images = &persistence.snapshots.images;
     images.follow_disk(persistence);
-    let timeout = persistence.engine.config.snapshot_hold_timeout();
-    let since = *images.full_since.lock();
-    let (Some(since), false) = (since, timeout.is_zero()) else {
+    let Some(since) = *images.full_since.lock() else {
         return;
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
@@ -155,7 +155,7 @@ pub fn cron(persistence: &Persistence) {
         // snapshot. If the receiver stops reading completely, it is disconnected.
         return;
     }
-    if since.elapsed() < timeout {
+    if since.elapsed() < MAX_BLOCKING_TIME {
         return;
     }
     let Some(cut) = images.current.lock().clone() else {
@@ -170,7 +170,7 @@ pub fn cron(persistence: &Persistence) {
     cut.give_up();
     tracing::warn!(
         "Snapshot aborted: it blocked writers for {held} ms, with {limit} bytes of changed keys that it \
-         could not write. The disk is too slow for the writers, or has stalled. See snapshot-buffer-limit \
-         and snapshot-hold-timeout."
+         could not write. The disk is too slow for the writers, or has stalled. \
+         'reserve-shares snapshot' raises the limit."
     );
 }

@@ -56,7 +56,7 @@ impl ResultBudget<'_> {
                 Ok(())
             }
             Some(_) | None => Err(Error::runtime(
-                "the result of the script is too large for lua-memory-limit or client-output-buffer-limit",
+                "the result of the script is too large for 'reserve-shares scripts' or client-output-buffer-limit",
             )),
         }
     }

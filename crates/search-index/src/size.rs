@@ -26,7 +26,7 @@ pub enum DocumentTooLarge {
     Values,
     #[error("The document has more than {MAX_DOCUMENT_VECTORS} vectors")]
     Vectors,
-    #[error("The document needs more memory in its indexes than command-memory-limit allows")]
+    #[error("The document needs more memory in its indexes than 'reserve-shares commands' allows")]
     Memory,
 }
 

@@ -34,7 +34,7 @@ use crate::style::catalog_error;
 /// Any shard would do, because those operations lock all shards.
 pub(crate) const CATALOG_SHARD: u16 = 0;
 
-/// The changes that are queued behind one query may take `search-total-memory-limit` divided by this number.
+/// The changes that are queued behind one query may take `reserve-shares queries` divided by this number.
 const QUEUE_LIMIT_DIVISOR: u64 = 8;
 
 /// The declaration of an FT command or subcommand.

@@ -29,7 +29,6 @@ const OPTIONS: &[(&str, Param)] = &[
     ("MAXSEARCHRESULTS", Param::SearchMaxSearchResults),
     ("MINPREFIX", Param::SearchMinPrefix),
     ("ON_TIMEOUT", Param::SearchOnTimeout),
-    ("QUERY_MEMORY_LIMIT", Param::SearchQueryMemoryLimit),
     ("TIMEOUT", Param::SearchTimeout),
 ];
 

@@ -5,7 +5,7 @@ use holdfast_commands::error::CmdError;
 
 const FIXED_LIMIT_BYTES: usize = 2 << 30;
 
-/// The size limit of strings, capped at `command-memory-limit` and at 2 GiB.
+/// The size limit of strings, capped at the memory limit of a command and at 2 GiB.
 ///
 /// Only the 2 GiB cap applies to a command from the AOF or the primary, because that command has already succeeded,
 /// possibly under a higher configured limit.
@@ -13,7 +13,7 @@ const FIXED_LIMIT_BYTES: usize = 2 << 30;
 pub struct SizeLimit {
     /// The limit in bytes.
     pub bytes: usize,
-    /// True if the limit comes from `command-memory-limit`.
+    /// True if the limit comes from the memory limit of a command.
     pub is_command_budget: bool,
 }
 

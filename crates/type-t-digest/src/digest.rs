@@ -17,7 +17,7 @@ use holdfast_rdb::module::{ModuleReader, ModuleWriter};
 use holdfast_sketch_support::Sketch;
 use holdfast_storage::value::ExtensionKind;
 
-/// The valid compressions. With the highest, a query still fits into the lowest default of `command-memory-limit`.
+/// The valid compressions. With the highest, a query still fits into the lowest automatic memory limit of a command.
 pub(crate) const COMPRESSIONS: RangeInclusive<usize> = 1..=50_000;
 /// Maximum number of values in a digest. Up to here, an `f64` holds each rank and each half rank exactly.
 const MAX_WEIGHT: u64 = 1 << 52;

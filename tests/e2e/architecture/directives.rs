@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use super::workspace;
 
 /// Directives that only the `config` crate reads: in the file parser, in CONFIG SET, or to store them in another form.
-const READ_BY_CONFIG: [&str; 4] = [
+const READ_BY_CONFIG: [&str; 5] = [
     "ClientOutputBufferLimit",
     "EnableProtectedConfigs",
     "Include",
     "Loadmodule",
+    "ReserveShares",
 ];
 
 #[test]

@@ -49,7 +49,7 @@ fn a_file_larger_than_memory_loads_and_reading_it_all_keeps_it_packed() -> Resul
     fill(&mut source.connect()?, 0..KEYS, 0)?;
     source.connect()?.text(&["SAVE"])?;
     let options = compressing()
-        .directive("command-memory-limit", "1mb")
+        .directive("reserve-shares", "commands 2mb")
         .directive("maxmemory", &MAXMEMORY.to_string());
     let server = Server::start(Role::Subject, &options.files_of(source.dir()))?;
     let client = &mut server.connect()?;

@@ -168,14 +168,17 @@ fn commands_wait_for_the_disk_without_their_locks() -> Result<()> {
 
 #[test]
 fn a_command_over_more_data_than_memory_gets_an_error() -> Result<()> {
-    let server = Server::start(Role::Subject, &tiered().directive("command-memory-limit", "1mb"))?;
+    let server = Server::start(
+        Role::Subject,
+        &tiered().directive("reserve-shares", "commands 2mb"),
+    )?;
     let client = &mut server.connect()?;
     fill(client, 0..KEYS, 0)?;
     let mget: Vec<_> = ["MGET".to_owned()]
         .into_iter()
         .chain((0..KEYS).map(|key| format!("k{key}")))
         .collect();
-    assert!(format!("{:.200}", format!("{:?}", client.call(&mget)?)).contains("command-memory-limit"));
+    assert!(format!("{:.200}", format!("{:?}", client.call(&mget)?)).contains("reserve-shares commands"));
     verify(client, 0..10, 0)
 }
 

@@ -13,7 +13,10 @@ use crate::persistence::backup::support as backup;
 
 #[test]
 fn a_transaction_whose_read_fails_does_not_trim_the_list() -> Result<()> {
-    let server = Server::start(Role::Subject, &tiered().directive("command-memory-limit", "2mb"))?;
+    let server = Server::start(
+        Role::Subject,
+        &tiered().directive("reserve-shares", "commands 4mb"),
+    )?;
     let mut client = server.connect()?;
     let job = "j".repeat(1000);
     for _ in 0..40 {
@@ -29,7 +32,7 @@ fn a_transaction_whose_read_fails_does_not_trim_the_list() -> Result<()> {
         }
         let reply = format!("{:?}", client.command("EXEC")?);
         ensure!(
-            reply.contains("EXECABORT") && reply.contains("command-memory-limit"),
+            reply.contains("EXECABORT") && reply.contains("reserve-shares commands"),
             "{reply:.200}"
         );
         assert_eq!(client.command("LLEN q")?.integer(), Some(20_000));

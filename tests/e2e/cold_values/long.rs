@@ -145,7 +145,7 @@ fn assert_memory_was_bounded(client: &mut Client) -> Result<()> {
 fn a_backlog_larger_than_memory_is_saved_replicated_and_consumed() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let options = (tiered().directive("maxmemory-policy", "allkeys-lru"))
-        .directive("command-memory-limit", "2mb")
+        .directive("reserve-shares", "commands 4mb")
         .directive("repl-diskless-sync-delay", "0");
     let primary = Server::start(Role::Subject, &options.clone().dir(dir.path()))?;
     let client = &mut primary.connect()?;
@@ -155,7 +155,7 @@ fn a_backlog_larger_than_memory_is_saved_replicated_and_consumed() -> Result<()>
     assert_eq!(tier(client, "tier_blocking_reads")?, 0);
     for line in ["LRANGE list 0 -1", "XRANGE stream - +", "DUMP list"] {
         let error = client.command(line)?.lines().concat();
-        assert!(error.contains("command-memory-limit"), "{line}: {error:.80}");
+        assert!(error.contains("reserve-shares commands"), "{line}: {error:.80}");
     }
     let middle = value(KEYS / 2, 0);
     let index = (KEYS / 2 - KEYS / 3) as i64;

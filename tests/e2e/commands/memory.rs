@@ -88,7 +88,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
 
     // Check that a script's memory is freed too.
     writer.command("FLUSHALL")?;
-    writer.command("CONFIG SET lua-memory-limit 200mb")?;
+    writer.command("CONFIG SET reserve-shares 'scripts 200mb'")?;
     let script = "local t = {} for i = 1, 8 do t[i] = string.rep(i, 10000000) end return #t";
     assert_eq!(writer.call(&["EVAL", script, "0"])?.integer(), Some(8));
     wait_until("a script's memory is free", || may_write(&mut writer))

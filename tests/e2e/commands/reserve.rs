@@ -103,7 +103,7 @@ fn search_stays_within_a_container() -> Result<()> {
     assert_refused(
         &servers,
         &words("FT.SEARCH i * LIMIT 0 20 RETURN 90", "$.t AS t#", 30),
-        "memory-limit",
+        "reserve-shares",
     )?;
 
     // These indexes are data, so they may evict. They must not end the process.

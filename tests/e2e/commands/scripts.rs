@@ -75,7 +75,7 @@ const EXTREMES: &str = "
 #[ignore = "slow"]
 fn no_function_crashes_or_hangs_the_server() -> Result<()> {
     let _alone = run_exclusively();
-    let server = start(&Options::new().directive("lua-memory-limit", "64mb"))?;
+    let server = start(&Options::new().directive("reserve-shares", "scripts 64mb"))?;
     let mut client = connect(&server)?;
     let functions = client.call(&["EVAL", FUNCTIONS, "0"])?;
     let functions: Vec<String> = functions
@@ -194,7 +194,7 @@ fn concurrent_scripts_using_undeclared_keys_after_a_write_finish() -> Result<()>
 fn results_and_replies_are_bounded() -> Result<()> {
     let _alone = run_exclusively();
     let options = Options::new()
-        .directive("lua-memory-limit", "100mb")
+        .directive("reserve-shares", "scripts 100mb")
         .directive("client-output-buffer-limit", "normal 64mb 0 0");
     let server = start(&options)?;
     let mut client = connect(&server)?;
@@ -222,7 +222,7 @@ fn results_and_replies_are_bounded() -> Result<()> {
 fn every_way_to_gather_memory_is_limited() -> Result<()> {
     let _alone = run_exclusively();
     let options = Options::new()
-        .directive("lua-memory-limit", "8mb")
+        .directive("reserve-shares", "scripts 8mb")
         .directive("appendonly", "yes");
     let server = start(&options)?;
     let mut client = connect(&server)?;
@@ -246,7 +246,7 @@ fn every_way_to_gather_memory_is_limited() -> Result<()> {
     ] {
         let reply = client.call(&["EVAL", &format!("{setup} {script}"), "0"])?;
         let reply: String = reply.lines().concat().chars().take(300).collect();
-        ensure!(reply.contains("lua-memory-limit"), "{script}: {reply}");
+        ensure!(reply.contains("reserve-shares scripts"), "{script}: {reply}");
         let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let peak_kb: u64 = peak.context("no peak")?.trim_end_matches("kB").trim().parse()?;
@@ -449,11 +449,11 @@ fn client_text_cannot_forge_a_log_line() -> Result<()> {
 #[test]
 fn a_saved_library_loads_with_a_lower_memory_limit() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let with_limit = |limit| {
+    let with_limit = |limit: &str| {
         start(
             &Options::new()
                 .dir(dir.path())
-                .directive("lua-memory-limit", limit),
+                .directive("reserve-shares", &format!("scripts {limit}")),
         )
     };
     let code = "#!lua name=big\nlocal s = 'x' for i = 1, 22 do s = s .. s end\n\
@@ -466,7 +466,7 @@ fn a_saved_library_loads_with_a_lower_memory_limit() -> Result<()> {
     let mut client = connect(&server)?;
     ensure!(client.call(&["FUNCTION", "LOAD", "REPLACE", code])?.is_error());
     // The limit still applies to calls.
-    client.command("CONFIG SET lua-memory-limit 64mb")?;
+    client.command("CONFIG SET reserve-shares 'scripts 64mb'")?;
     ensure!(client.call(&["FCALL", "size", "0"])? == Reply::Integer(1));
     Ok(())
 }

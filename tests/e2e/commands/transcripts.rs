@@ -24,9 +24,7 @@ fn transcripts_pass_on_holdfast() -> Result<()> {
 
 #[test]
 fn transcripts_pass_with_every_value_on_disk() -> Result<()> {
-    let options = Options::new()
-        .directive("cool-after-every-command", "yes")
-        .directive("tier-read-threads", "2");
+    let options = Options::new().directive("cool-after-every-command", "yes");
     check_holdfast(
         &options
             .directive("tier-dir", "tier")

@@ -13,14 +13,13 @@ use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::words::split;
 
-/// A command that exceeds the `command-memory-limit` of [`start`].
+/// A command that exceeds the memory limit for a command of [`start`].
 const TOO_LARGE: &str = "CMS.INITBYDIM too-large 1000000 5";
 
 fn start(options: Options) -> Result<(Server, Client)> {
     let options = options
         .threads(2)
-        .directive("command-memory-limit", "4mb")
-        .directive("lua-memory-limit", "8mb")
+        .directive("reserve-shares", "commands 8mb scripts 8mb")
         .directive("repl-diskless-sync-delay", "0");
     let server = Server::start(Role::Subject, &options)?;
     let client = server.connect()?;
@@ -221,25 +220,28 @@ fn a_script_that_meets_a_limit_is_undone_and_publishes_nothing() -> Result<()> {
     for (failure, directive) in [
         (
             "redis.pcall('CMS.INITBYDIM', 'sketch', 1000000, 5)",
-            "command-memory-limit",
+            "reserve-shares commands",
         ),
-        ("redis.pcall('GET', 'large')", "lua-memory-limit"),
-        ("local t = {} for i = 1, 1e9 do t[i] = i end", "lua-memory-limit"),
+        ("redis.pcall('GET', 'large')", "reserve-shares scripts"),
+        (
+            "local t = {} for i = 1, 1e9 do t[i] = i end",
+            "reserve-shares scripts",
+        ),
         (
             "pcall(function() local t = {} for i = 1, 1e9 do t[i] = i end end)",
-            "lua-memory-limit",
+            "reserve-shares scripts",
         ),
         (
             "xpcall(function() string.rep('x', 1e8) end, function() end)",
-            "lua-memory-limit",
+            "reserve-shares scripts",
         ),
         (
             "if not pcall(string.rep, 'x', 1e8) then return 1 end",
-            "lua-memory-limit",
+            "reserve-shares scripts",
         ),
         (
             "local s = string.rep('x', 2e6) redis.pcall('RPUSH', 'copy', s, s, s, s, s)",
-            "lua-memory-limit",
+            "reserve-shares scripts",
         ),
     ] {
         let script = format!(
@@ -369,15 +371,16 @@ fn a_change_beyond_a_fixed_limit_undoes_its_transaction() -> Result<()> {
 
 #[test]
 fn a_request_over_shards_that_meets_a_limit_has_no_effect() -> Result<()> {
-    let setup = Setup::standalone(2, 0)
-        .directive("command-memory-limit", "4mb")
-        .directive("lua-memory-limit", "8mb");
+    let setup = Setup::standalone(2, 0).directive("reserve-shares", "commands 8mb scripts 8mb");
     let cluster = Cluster::start(setup)?;
     let mut client = cluster.connect_standalone(0)?;
     let script =
         "redis.call('SET', 'a', 1) redis.call('SET', 'b', 1) local t = {} for i = 1, 1e9 do t[i] = i end";
     let reply = client.call(&["EVAL", script, "2", "a", "b"])?;
-    ensure!(format!("{reply:?}").contains("lua-memory-limit"), "{reply:?}");
+    ensure!(
+        format!("{reply:?}").contains("reserve-shares scripts"),
+        "{reply:?}"
+    );
     let replies = client.pipeline(&commands(&format!("MULTI; SET a 1; SET b 1; {TOO_LARGE}; EXEC"))?)?;
     ensure!(replies[4].is_error(), "{replies:?}");
     assert_eq!(client.command("EXISTS a b")?.integer(), Some(0));

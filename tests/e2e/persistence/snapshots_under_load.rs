@@ -32,7 +32,7 @@ fn old_values_take_no_more_memory_than_allowed() -> Result<()> {
     let saver = Server::subject()?;
     let mut client = saver.connect()?;
     client.command("DEBUG POPULATE 8000 key 200")?;
-    client.command(&format!("CONFIG SET snapshot-buffer-limit {LIMIT}"))?;
+    client.command(&format!("CONFIG SET reserve-shares 'snapshot {LIMIT}'"))?;
     client.command("CONFIG SET rdb-key-save-delay 50")?;
     let digest = text(&mut client, "DEBUG DIGEST")?;
     assert_eq!(text(&mut client, "BGSAVE")?, "+Background saving started");
@@ -60,8 +60,7 @@ fn old_values_take_no_more_memory_than_allowed() -> Result<()> {
 fn stalled_snapshot_is_aborted() -> Result<()> {
     let options = Options::new()
         .directive("save", "3600 1000000")
-        .directive("snapshot-buffer-limit", "100kb")
-        .directive("snapshot-hold-timeout", "50");
+        .directive("reserve-shares", "snapshot 100kb");
     let server = Server::start(Role::Subject, &options)?;
     let mut client = server.connect()?;
     client.command("DEBUG POPULATE 5000 key 200")?;
@@ -102,8 +101,7 @@ fn with_long_values(options: Options, count: usize) -> Result<(Server, Client)> 
 #[test]
 fn long_values_count_toward_the_limit() -> Result<()> {
     let options = Options::new()
-        .directive("snapshot-buffer-limit", "1mb")
-        .directive("snapshot-hold-timeout", "50")
+        .directive("reserve-shares", "snapshot 1mb")
         .directive("rdb-key-save-delay", "1000000000");
     let (_server, mut client) = with_long_values(options, 1000)?;
     client.command("BGSAVE")?;
@@ -119,7 +117,6 @@ fn a_stalled_disk_neither_blocks_writers_nor_aborts_the_save() -> Result<()> {
     const KEYS: usize = 15_000;
     for call in ["fdatasync", "write"] {
         let (server, mut client) = with_long_values(Options::new(), KEYS)?;
-        client.command("CONFIG SET snapshot-hold-timeout 0")?;
         let file = server.dir().join(format!("temp-{}.rdb", server.pid()));
         let hanging = Failing::begin(&server, call, Some(&file), "delay_enter=600s")?;
         client.command("BGSAVE")?;
@@ -140,9 +137,7 @@ fn a_stalled_disk_neither_blocks_writers_nor_aborts_the_save() -> Result<()> {
 #[ignore = "needs strace"]
 fn a_stalled_disk_without_free_memory_aborts_the_save_but_refuses_no_write() -> Result<()> {
     const KEYS: usize = 15_000;
-    let options = Options::new()
-        .directive("save", "3600 1000000")
-        .directive("snapshot-hold-timeout", "50");
+    let options = Options::new().directive("save", "3600 1000000");
     let (server, mut client) = with_long_values(options, KEYS)?;
     // This leaves room for the default limit, but not for the old values of all keys.
     let maxmemory = number(&mut client, "memory", "used_memory")? + (50 << 20);

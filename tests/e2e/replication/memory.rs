@@ -96,7 +96,7 @@ fn redis_server_does_the_same() -> Result<()> {
 fn writers_do_not_stall_for_a_replica_stuck_loading() -> Result<()> {
     let options = Options::new()
         .directive("repl-diskless-sync-delay", "0")
-        .directive("repl-full-sync-buffer", "1mb");
+        .directive("reserve-shares", "log 2mb");
     let primary = Server::start(Role::Subject, &options)?;
     let (mut client, mut replica) = (primary.connect()?, primary.connect()?);
     replica.send(&["REPLCONF", "capa", "eof", "capa", "psync2"])?;

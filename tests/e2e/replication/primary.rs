@@ -422,7 +422,7 @@ fn load(primary: &Server) -> Result<impl FnOnce() -> Result<u64>> {
 fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()> {
     const BUFFER: u64 = 16 << 20;
     let options = Options::new()
-        .directive("repl-full-sync-buffer", &BUFFER.to_string())
+        .directive("reserve-shares", &format!("log {}", 2 * BUFFER))
         .directive("repl-backlog-size", "65536");
     let primary = primary(options)?;
     let mut ours = primary.connect()?;
@@ -472,7 +472,7 @@ fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()>
 #[test]
 fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
     let options = Options::new()
-        .directive("repl-full-sync-buffer", "4mb")
+        .directive("reserve-shares", "log 8mb")
         .directive("repl-timeout", "2");
     let primary = primary(options)?;
     let mut ours = primary.connect()?;

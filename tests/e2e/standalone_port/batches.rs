@@ -38,7 +38,7 @@ fn total(cluster: &Cluster, field: &str) -> Result<u64> {
 
 #[test]
 fn pipelined_writes_travel_together_and_keep_their_meaning() -> Result<()> {
-    let cluster = Cluster::start(Setup::standalone(3, 1).directive("command-memory-limit", "4mb"))?;
+    let cluster = Cluster::start(Setup::standalone(3, 1).directive("reserve-shares", "commands 8mb"))?;
     // A new client has no history of slow batches.
     let connect = || cluster.connect_standalone(1);
     let replies = between_writes(&mut connect()?, &["HSET a f v", "INCRBY b 0"])?;

@@ -148,7 +148,7 @@ impl Contained {
         let (request, _) = loop {
             match measure::prepare(&mut self.connect()?, line, plan) {
                 Err(error)
-                    if plan.value_bytes > 1000 && error.to_string().contains("command-memory-limit") =>
+                    if plan.value_bytes > 1000 && error.to_string().contains("reserve-shares commands") =>
                 {
                     plan.value_bytes /= 2
                 }

@@ -29,6 +29,13 @@ const COPY_RETENTION_MS: i64 = 60_000;
 /// A replica also keeps as many segments as that time has intervals, plus this number, however old they are. A failover may
 /// take any time, but adds only a few segments.
 const SPARE_COPIES: usize = 6;
+/// The highest automatic value of [`buffer_limit`].
+const MAX_BUFFER_BYTES: u64 = 128 << 20;
+
+/// Returns how many bytes of the log may wait for the store.
+pub fn buffer_limit(engine: &Engine) -> u64 {
+    engine.share_up_to(Share::Log, MAX_BUFFER_BYTES)
+}
 
 #[derive(Default)]
 pub struct Recorder {
@@ -89,14 +96,7 @@ impl Recorder {
             }
         }
         let is_full = |(segment, since_ms): &(Segment, i64)| {
-            size(segment)
-                >= SEGMENT_BYTES.min(
-                    engine
-                        .config
-                        .backup_log_buffer_limit()
-                        .min(engine.share(Share::Log))
-                        / 4,
-                )
+            size(segment) >= SEGMENT_BYTES.min(buffer_limit(engine) / 4)
                 || engine.steady_ms() - since_ms >= engine.config.backup_log_interval_s() * 1000
         };
         if is_last || self.open.as_ref().is_some_and(is_full) {
@@ -104,9 +104,8 @@ impl Recorder {
         }
     }
 
-    /// Drops the segments that exceed the limits. Returns the first one that should have been uploaded.
-    pub fn trim(&mut self, config: &Config, share_bytes: u64) -> Option<SegmentName> {
-        let limit = config.backup_log_buffer_limit().min(share_bytes);
+    /// Drops the segments that are too old or exceed `limit` bytes. Returns the first one that should have been uploaded.
+    pub fn trim(&mut self, config: &Config, limit: u64) -> Option<SegmentName> {
         let newest_ms = self.copies.back().map_or(0, |copy| copy.header.name.start_ms);
         let min_copies =
             SPARE_COPIES + (COPY_RETENTION_MS / 1000 / config.backup_log_interval_s().max(1)) as usize;

@@ -14,8 +14,8 @@ use crate::memory;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::throttle::Cause;
 
-/// The highest automatic value of `command-memory-limit`.
-const MAX_COMMAND_BYTES: u64 = 512 << 20;
+/// The highest automatic limit of all running commands together.
+const MAX_COMMANDS_BYTES: u64 = 1 << 30;
 
 /// For this time after the process was large, the allocator keeps no unused pages.
 const SHORT_OF_PAGES_MS: i64 = 10_000;
@@ -50,7 +50,17 @@ impl Engine {
 
     /// Returns a share of the reserve, in bytes.
     pub fn share(&self, share: Share) -> u64 {
-        self.reserve().share(share).max(MIN_SHARE_BYTES)
+        self.share_up_to(share, u64::MAX).max(MIN_SHARE_BYTES)
+    }
+
+    /// Returns the size that `reserve-shares` sets, or else the automatic share up to `max_automatic_bytes`.
+    pub fn share_up_to(&self, share: Share, max_automatic_bytes: u64) -> u64 {
+        self.config.reserve_share(share).unwrap_or_else(|| {
+            self.reserve()
+                .share(share)
+                .max(MIN_SHARE_BYTES)
+                .min(max_automatic_bytes)
+        })
     }
 
     /// Returns the most bytes of data that fit: the lowest of `maxmemory`, the cgroup's limit and the machine's memory.
@@ -61,12 +71,9 @@ impl Engine {
         }
     }
 
-    /// Returns the effective value of `command-memory-limit`, in bytes. All commands together may take twice as much.
+    /// Returns the memory limit of one command, in bytes. All commands together may take twice as much.
     pub fn command_memory_limit(&self) -> usize {
-        match self.config.command_memory_limit() {
-            0 => (self.share(Share::Commands) / 2).min(MAX_COMMAND_BYTES) as usize,
-            bytes => bytes,
-        }
+        (self.share_up_to(Share::Commands, MAX_COMMANDS_BYTES) / 2) as usize
     }
 
     /// Returns the limit of the script cache, of the tracking table, and of the receipts, in bytes.
@@ -81,11 +88,10 @@ impl Engine {
             .set_limit(config.maxmemory_clients(), config.maxmemory());
         let granted = [
             self.client_memory.configured_limit() as u64,
-            (config.command_memory_limit() as u64).saturating_mul(2),
-            config.lua_memory_limit(),
-            config.search_total_memory_limit(),
-            config.snapshot_buffer_limit(),
-            config.repl_full_sync_buffer().saturating_mul(2),
+            Share::ALL
+                .into_iter()
+                .filter_map(|share| config.reserve_share(share))
+                .sum(),
             config.repl_backlog_size() as u64,
             self.configured_replica_limit().unwrap_or(0),
         ];

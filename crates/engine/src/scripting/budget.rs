@@ -1,4 +1,4 @@
-//! The memory budget of scripts (`lua-memory-limit`). Scripts that run at the same time share it.
+//! The memory budget of scripts (`reserve-shares scripts`). Scripts that run at the same time share it.
 //!
 //! Must not know: how Lua enforces a limit.
 
@@ -12,10 +12,7 @@ const MAX_AUTOMATIC_BYTES: u64 = 1 << 30;
 
 /// Returns the limit for all running scripts together, in bytes.
 pub(super) fn limit(engine: &Engine) -> usize {
-    let bytes = match engine.config.lua_memory_limit() {
-        0 => engine.share(Share::Scripts).min(MAX_AUTOMATIC_BYTES),
-        bytes => bytes,
-    };
+    let bytes = engine.share_up_to(Share::Scripts, MAX_AUTOMATIC_BYTES);
     bytes.max(MIN_BYTES) as usize
 }
 

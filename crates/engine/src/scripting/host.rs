@@ -59,7 +59,7 @@ pub(super) struct ScriptRules<'a> {
     pub(super) declared: &'a ShardSet,
     /// The first few declared keys, so that a command on one of them need not hash it again.
     pub(super) first_keys: &'a [HashedKey<'a>],
-    /// The value of `lua-memory-limit`, in bytes.
+    /// The value of `reserve-shares scripts`, in bytes.
     pub(super) memory_limit: usize,
     /// The argument indices of the declared keys. `None` unless source analysis expects no other keys, and the script
     /// has used no other key so far. While this is set, a slow script keeps only these keys locked, not their shards.
@@ -464,12 +464,12 @@ impl ScriptHost<'_, '_> {
         self.error(text);
     }
 
-    /// Records that the script has exceeded `lua-memory-limit`.
+    /// Records that the script has exceeded `reserve-shares scripts`.
     pub(super) fn fail_for_memory(&mut self, error: &str) {
         let limit = self.rules.memory_limit;
         self.w
             .command
-            .fail_transaction(&format!("{error} (lua-memory-limit is {limit} bytes)"));
+            .fail_transaction(&format!("{error} ('reserve-shares scripts' is {limit} bytes)"));
     }
 
     /// Returns the reply for a script that must stop, because it has met an error that Redis cannot give.

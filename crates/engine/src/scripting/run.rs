@@ -154,7 +154,7 @@ struct ScriptRun<'a> {
     declared: &'a ShardSet,
     /// The state at the start of each attempt.
     state: ScriptState,
-    /// The value of `lua-memory-limit`, in bytes.
+    /// The value of `reserve-shares scripts`, in bytes.
     limit: usize,
 }
 
@@ -375,7 +375,7 @@ fn answer(
     };
     let mut text = error.text;
     if text.ends_with(OUT_OF_MEMORY.as_bytes()) {
-        text.extend_from_slice(format!(" (lua-memory-limit is {limit} bytes)").as_bytes());
+        text.extend_from_slice(format!(" ('reserve-shares scripts' is {limit} bytes)").as_bytes());
     }
     text.extend_from_slice(format!(" script: {}", job.name).as_bytes());
     if let Some((source, line)) = error.place {
@@ -424,7 +424,7 @@ fn load(local: &Local, code: &[u8], quiet: bool, limit: usize) -> Result<Vec<Reg
         .load_library(header.body, limit, &mut LoadingHost { quiet })
 }
 
-/// Runs the code of a library that was accepted earlier, to discover its functions. `lua-memory-limit` does not apply,
+/// Runs the code of a library that was accepted earlier, to discover its functions. `reserve-shares scripts` does not apply,
 /// because it may be lower now, or lower on this node.
 ///
 /// # Errors
@@ -436,7 +436,7 @@ pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError
 /// Like [`read_library`], for a library that a client has sent.
 ///
 /// # Errors
-/// Returns an error if the code is not a valid library, or exceeds `lua-memory-limit`.
+/// Returns an error if the code is not a valid library, or exceeds `reserve-shares scripts`.
 pub fn read_new_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
     read_library_within(engine, code, budget::limit(engine))
 }

@@ -92,7 +92,7 @@ impl Attempt<'_> {
                 is_resumed: false,
             };
             let answer = self.run_script_call(&command).await?;
-            self.reply_bytes -= answer.reply.len(); // lua-memory-limit counts it
+            self.reply_bytes -= answer.reply.len(); // 'reserve-shares scripts' counts it
             let _the_script_may_have_panicked = reply.send(answer.reply.into());
         }
     }

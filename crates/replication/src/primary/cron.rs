@@ -173,7 +173,7 @@ const STALL_TIMEOUT_MS: i64 = 10_000;
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
 /// Assumed peak write rate, in bytes per ms. It determines how often the throttle is updated. Between two updates,
-/// clients that write at this rate should fill at most a quarter of `repl-full-sync-buffer`.
+/// clients that write at this rate should fill at most a quarter of the budget for full syncs.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
@@ -284,13 +284,14 @@ fn drop_stalled(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
     }
 }
 
-/// Returns the memory budget for full syncs in bytes (`repl-full-sync-buffer`).
+/// Returns the memory budget for full syncs in bytes.
 fn bound(replication: &Replication) -> u64 {
-    match replication.engine.config.repl_full_sync_buffer() {
-        // A replica may lag by twice the budget.
-        0 => (BASE_BUDGET_BYTES + memory::used() / 20).min(replication.engine.share(memory::Share::Log) / 2),
-        bytes => bytes,
-    }
+    let wanted_bytes = BASE_BUDGET_BYTES + memory::used() / 20;
+    // A replica may lag by twice the budget.
+    replication
+        .engine
+        .share_up_to(memory::Share::Log, 2 * wanted_bytes)
+        / 2
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ pub(crate) fn info(
     mode: Option<&'static str>,
     accepts_gaps: bool,
 ) -> ServerResult {
-    let timeout_ms = QuerySettings::read(&request.session.engine.config).timeout_ms;
+    let timeout_ms = QuerySettings::read(&request.session.engine).timeout_ms;
     let limit = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms));
     let terms = move || AskTerms {
         deadline: QueryDeadline::after(limit).end(),

@@ -56,14 +56,14 @@ pub enum QueryError {
     #[error("{0} exceeds maximum of {1}")]
     AboveMaximum(&'static str, usize),
     /// The hits, rows or reply need too much memory.
-    #[error("The query needs more memory than search-query-memory-limit allows")]
+    #[error("The query needs more memory than 'reserve-shares queries' allows")]
     Memory,
     /// The query exceeds its share of the budget for all queries and cursors. Holds the share, in bytes.
-    #[error("The query needs more memory than the {0} bytes that search-total-memory-limit leaves for it")]
+    #[error("The query needs more memory than the {0} bytes that 'reserve-shares queries' leaves for it")]
     TotalMemory(u64),
     /// The old values of the keys that have changed during the query exceed its share of the budget, in bytes.
     #[error(
-        "The keys that were written during the query need more than the {0} bytes that search-total-memory-limit leaves \
+        "The keys that were written during the query need more than the {0} bytes that 'reserve-shares queries' leaves \
          for their old values"
     )]
     OldValueMemory(u64),
@@ -85,7 +85,7 @@ pub enum QueryError {
     TooManyCursors(u64),
     /// The user's cursors exceed their share of the budget for all queries and cursors. Holds the share, in bytes.
     #[error(
-        "The cursors of this user need more memory than the {0} bytes that search-total-memory-limit leaves for them. \
+        "The cursors of this user need more memory than the {0} bytes that 'reserve-shares queries' leaves for them. \
          Read them to the end or delete them"
     )]
     CursorMemory(u64),

@@ -173,10 +173,10 @@ pub(super) fn read_cursor(
     let options = CursorOptions::parse(&mut reader)?;
     reader.end()?;
     let (id, cursor) = take_cursor(service, request, args)?;
-    let settings = QuerySettings::read(&service.engine.config);
+    let settings = QuerySettings::read(&service.engine);
     let reply = &mut request.w.reply;
     let requester = QueryRequester::Client(Arc::clone(&request.session.client));
-    service.metered((settings, 0), requester, || {
+    service.metered(0, requester, || {
         service.reply_with_page(Some(id), cursor, options, &settings, reply)
     })?;
     Ok(Flow::Continue)
@@ -193,7 +193,7 @@ pub(super) fn delete_cursor(
 }
 
 fn settings_for(service: &SearchService, request: &ServerRequest<'_, '_>) -> QuerySettings {
-    let mut settings = QuerySettings::read(&service.engine.config);
+    let mut settings = QuerySettings::read(&service.engine);
     // valkey-search has no dialect 1, so its clients send no DIALECT.
     if request.w.reply.library_style == ModuleStyle::Valkey {
         settings.dialect = settings.dialect.max(2);

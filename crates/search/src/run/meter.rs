@@ -15,7 +15,6 @@ use holdfast_engine::memory::{self, MemoryCharge};
 use tokio_util::sync::CancellationToken;
 
 use super::error::QueryError;
-use super::settings::QuerySettings;
 use crate::SearchService;
 
 /// A query's charge is updated when it differs from the measured memory by this many bytes.
@@ -28,7 +27,6 @@ thread_local! {
 struct QueryMeter {
     /// The thread's allocated bytes at the start of the query.
     start_bytes: i64,
-    query_limit_bytes: u64,
     budget: MemoryBudget,
     charge: MemoryCharge,
     requester: QueryRequester,
@@ -59,13 +57,12 @@ impl SearchService {
     /// call.
     pub(crate) fn metered<T, E: From<QueryError>>(
         &self,
-        (settings, parsed_bytes): (QuerySettings, i64),
+        parsed_bytes: i64,
         requester: QueryRequester,
         query: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         METER.set(Some(QueryMeter {
             start_bytes: memory::allocated_by_thread() - parsed_bytes,
-            query_limit_bytes: settings.memory_bytes as u64,
             budget: self.query_budget(),
             charge: self.query_memory.charge(),
             requester,
@@ -80,10 +77,7 @@ impl SearchService {
 
 /// Returns the budget of all queries and cursors together, in bytes.
 pub(crate) fn total_limit(engine: &Engine) -> u64 {
-    match engine.config.search_total_memory_limit() {
-        0 => engine.share(memory::Share::Queries),
-        bytes => bytes,
-    }
+    engine.share_up_to(memory::Share::Queries, u64::MAX)
 }
 
 /// Fails if this thread's query must stop, or if it has no room for `more_bytes`.
@@ -134,9 +128,6 @@ impl QueryMeter {
         }
         if used.abs_diff(self.charge.bytes()) >= CHARGE_STEP_BYTES {
             self.charge.set(used);
-        }
-        if needed > self.query_limit_bytes {
-            return Err(QueryError::Memory);
         }
         let within_share = self.budget.check(&self.charge, needed);
         within_share.map_err(|exceeded| QueryError::TotalMemory(exceeded.0))

@@ -124,9 +124,9 @@ impl QueryRequest {
         self.settings
     }
 
-    /// Returns the settings and the memory of the parsed command, for [`SearchService::metered`].
-    pub(crate) fn meter_start(&self) -> (QuerySettings, i64) {
-        (self.settings, self.parsed_bytes)
+    /// Returns the memory of the parsed command in bytes, for [`SearchService::metered`].
+    pub(crate) fn meter_start(&self) -> i64 {
+        self.parsed_bytes
     }
 
     /// Returns TIMEOUT, capped at `search-max-timeout`, or else `search-timeout`. `None` means no limit.

@@ -3,7 +3,7 @@
 //!
 //! Must not know: any single command.
 
-use holdfast_config::Config;
+use holdfast_engine::Engine;
 use serde::{Deserialize, Serialize};
 
 /// The values of the `search-*` directives at the start of a query.
@@ -27,13 +27,14 @@ pub struct QuerySettings {
     pub max_aggregate_results: usize,
     /// `search-cursor-max-idle` in ms.
     pub cursor_max_idle_ms: u64,
-    /// `search-query-memory-limit` in bytes, or `usize::MAX` for no limit.
+    /// The memory limit of one query in bytes, which is half of the share of all queries.
     pub memory_bytes: usize,
 }
 
 impl QuerySettings {
     /// Reads the directives.
-    pub fn read(config: &Config) -> Self {
+    pub fn read(engine: &Engine) -> Self {
+        let config = &engine.config;
         Self {
             timeout_ms: config.search_timeout_ms(),
             max_timeout_ms: match (config.search_timeout_ms(), config.search_max_timeout_ms()) {
@@ -47,10 +48,7 @@ impl QuerySettings {
             max_search_results: config.search_max_search_results(),
             max_aggregate_results: config.search_max_aggregate_results(),
             cursor_max_idle_ms: config.search_cursor_max_idle_ms(),
-            memory_bytes: match config.search_query_memory_limit() {
-                0 => usize::MAX,
-                bytes => bytes,
-            },
+            memory_bytes: (super::meter::total_limit(engine) / 2) as usize,
         }
     }
 }

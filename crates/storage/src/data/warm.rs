@@ -19,7 +19,9 @@ pub enum WarmError {
     #[error("TRYAGAIN the values are being read from disk")]
     Pending,
     /// The values exceed [`Warming::max_bytes`].
-    #[error("ERR the values that the command must load need more memory than command-memory-limit allows")]
+    #[error(
+        "ERR the values that the command must load need more memory than 'reserve-shares commands' allows"
+    )]
     TooLarge,
     /// A value cannot be loaded.
     #[error(transparent)]

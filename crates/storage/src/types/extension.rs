@@ -21,7 +21,7 @@ pub trait ExtensionValue: Any + Debug + Send + Sync {
     /// Returns a copy for a snapshot. The shard is locked during this call, so a large value must share its
     /// memory with the copy (copy-on-write).
     fn duplicate(&self) -> Extension;
-    /// Estimates how many bytes of new memory `duplicate` allocates. These bytes count toward `snapshot-buffer-limit`.
+    /// Estimates how many bytes of new memory `duplicate` allocates. These bytes count toward `reserve-shares snapshot`.
     fn duplicate_bytes(&self) -> usize {
         self.memory_usage()
     }

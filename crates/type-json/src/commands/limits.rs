@@ -1,6 +1,6 @@
 //! Per-command limits on work, reply size and added data. A path that selects many nodes multiplies all three. Each
 //! limit is a fixed base plus an allowance proportional to the size of the documents that the command accesses.
-//! `command-memory-limit` applies in addition.
+//! The memory limit of a command applies in addition.
 
 use std::rc::Rc;
 
@@ -27,7 +27,7 @@ pub(super) struct JsonLimits {
     /// Remaining allowance, in bytes of JSON text, for the extra copies made when one argument is stored in several
     /// nodes.
     copied_weight: usize,
-    /// Like `max_reply_end`, but derived from `command-memory-limit`.
+    /// Like `max_reply_end`, but derived from the memory limit of a command.
     max_budgeted_reply_end: usize,
 }
 

@@ -23,7 +23,7 @@ pub enum PathTooComplex {
     #[error("the path is too complex for this document")]
     Work,
     /// The list of the selected nodes is too large.
-    #[error("the selected nodes need more memory than command-memory-limit allows")]
+    #[error("the selected nodes need more memory than 'reserve-shares commands' allows")]
     Memory,
 }
 

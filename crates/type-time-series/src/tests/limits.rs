@@ -31,7 +31,7 @@ fn selected_labels_count_toward_the_memory_limit() {
             ))
         };
         assert!(matches!(run("id"), RespValue::Array(_)));
-        assert!(run(&labels).to_string().contains("command-memory-limit"));
+        assert!(run(&labels).to_string().contains("reserve-shares commands"));
     }
 }
 

@@ -176,7 +176,7 @@ fn a_dead_store_leaves_a_gap_that_a_backup_ends() -> Result<()> {
     let (_dir, root) = directory()?;
     let (path, away) = (format!("{root}/store"), format!("{root}/away"));
     std::fs::create_dir(&path)?;
-    let source = start_archiving(&archiving(&path).directive("backup-log-buffer-limit", "1mb"))?;
+    let source = start_archiving(&archiving(&path).directive("reserve-shares", "log 1mb"))?;
     std::fs::rename(&path, &away)?;
     wait_for_log_status(&source, "err")?;
     let (client, value) = (&mut source.connect()?, "x".repeat(300_000));

@@ -70,7 +70,7 @@ fn results_that_wait_for_a_slow_primary_evict_no_keys() -> Result<()> {
     let cluster = start(1200, &"x".repeat(50_000), &[2])?;
     let mut client = shop::connect(&cluster, 0)?;
     let limit = number(&mut client, "memory", "used_memory")? + 12 * MB;
-    expect_ok(&cluster, 0, "CONFIG SET search-total-memory-limit 1gb")?;
+    expect_ok(&cluster, 0, "CONFIG SET reserve-shares 'queries 1gb'")?;
     expect_ok(&cluster, 0, "CONFIG SET maxmemory-policy allkeys-lru")?;
     expect_ok(&cluster, 0, &format!("CONFIG SET maxmemory {limit}"))?;
     let (_reader, kill) = start_endless_query(&cluster)?;
@@ -81,8 +81,8 @@ fn results_that_wait_for_a_slow_primary_evict_no_keys() -> Result<()> {
     wait_for_charges(&cluster, "the results are freed", |bytes| bytes < MB / 4)?;
     assert_eq!(number(&mut client, "stats", "evicted_keys")?, 0);
 
-    expect_ok(&cluster, 0, "CONFIG SET search-total-memory-limit 8mb")?;
+    expect_ok(&cluster, 0, "CONFIG SET reserve-shares 'queries 8mb'")?;
     let refusal = client.command("FT.SEARCH idx * LIMIT 0 1200")?;
-    assert!(format!("{refusal:?}").contains("search-total-memory-limit"));
+    assert!(format!("{refusal:?}").contains("reserve-shares queries"));
     wait_for_charges(&cluster, "the results are freed", |bytes| bytes < MB / 4)
 }

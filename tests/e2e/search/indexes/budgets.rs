@@ -16,7 +16,7 @@ fn start_nearly_full(options: Options) -> Result<(Server, Client)> {
     let (server, mut client) = start(
         options
             .directive("maxmemory-policy", "allkeys-lru")
-            .directive("search-total-memory-limit", "32mb"),
+            .directive("reserve-shares", "queries 32mb"),
     )?;
     run(&mut client, &format!("FT.CREATE idx {DEFINITION}"))?;
     fill(&mut client, 500)?;
@@ -48,7 +48,7 @@ fn log_in_as_new_user(server: &Server) -> Result<Client> {
 fn cursors_evict_no_keys_and_leave_memory_for_other_users() -> Result<()> {
     let (server, mut client) = start_nearly_full(Options::new())?;
     let open = |rows| format!("{} WITHCURSOR COUNT 1", large_rows(rows));
-    assert_refused(&mut client, &open(175), "search-total-memory-limit")?;
+    assert_refused(&mut client, &open(175), "reserve-shares queries")?;
     let first = run(&mut client, &open(5))?;
     let id = first.elements().context("a page")?[1]
         .integer()
@@ -83,12 +83,12 @@ fn one_user_cannot_take_all_cursors() -> Result<()> {
 
 #[test]
 fn the_memory_limit_of_a_query_includes_the_positions_of_a_phrase() -> Result<()> {
-    let (_server, mut client) = start(Options::new().directive("search-query-memory-limit", "16mb"))?;
+    let (_server, mut client) = start(Options::new().directive("reserve-shares", "queries 32mb"))?;
     run(&mut client, "FT.CREATE idx SCHEMA t TEXT")?;
     client.call(&["HSET", "d", "t", &"x ".repeat(50_000)])?;
     let search = |words| format!("FT.SEARCH idx '\"{}\"' NOCONTENT TIMEOUT 0", "x ".repeat(words));
     assert_eq!(ask(&mut client, &search(3))?, "1 d");
-    assert_refused(&mut client, &search(2000), "search-query-memory-limit")
+    assert_refused(&mut client, &search(2000), "reserve-shares queries")
 }
 
 /// Creates the index `idx`. Returns a query that would run for hours, and that uses a constant amount of memory.
@@ -141,7 +141,7 @@ fn the_work_of_an_index_filter_is_limited() -> Result<()> {
 
 #[test]
 fn the_indexes_of_a_key_share_one_budget_in_a_write_and_in_a_rebuild() -> Result<()> {
-    let (_server, mut client) = start(Options::new().directive("command-memory-limit", "2mb"))?;
+    let (_server, mut client) = start(Options::new().directive("reserve-shares", "commands 4mb"))?;
     for index in 0..20 {
         run(&mut client, &format!("FT.CREATE text{index} SCHEMA t TEXT"))?;
     }
@@ -157,7 +157,7 @@ fn the_indexes_of_a_key_share_one_budget_in_a_write_and_in_a_rebuild() -> Result
         assert_eq!(keys(&mut client, "tiny", "@n:[1 2]")?, "d");
         for index in (0..20).map(|index| format!("text{index}")) {
             assert_eq!(keys(&mut client, &index, "*")?, "small", "before {next_step}");
-            assert!(info(&mut client, &index, "Index Errors")?.contains("command-memory-limit"));
+            assert!(info(&mut client, &index, "Index Errors")?.contains("reserve-shares commands"));
         }
         run(&mut client, next_step)?;
     }
@@ -181,20 +181,17 @@ fn budgets_refuse_clients_but_not_the_primary_or_the_aof() -> Result<()> {
     let with_aof = || Options::new().dir(dir.path()).directive("appendonly", "yes");
     let (primary, mut client) = start(with_aof())?;
     let (replica, mut replica_client) = start_replica(&primary)?;
-    run(&mut replica_client, "CONFIG SET command-memory-limit 100kb")?;
+    run(&mut replica_client, "CONFIG SET reserve-shares 'commands 200kb'")?;
     for write in large_writes() {
-        run(&mut client, "CONFIG SET command-memory-limit 100kb")?;
-        assert_refused(&mut client, &write, "command-memory-limit")?;
-        run(
-            &mut client,
-            &format!("CONFIG SET command-memory-limit 0; {write}"),
-        )?;
+        run(&mut client, "CONFIG SET reserve-shares 'commands 200kb'")?;
+        assert_refused(&mut client, &write, "reserve-shares commands")?;
+        run(&mut client, &format!("CONFIG SET reserve-shares ''; {write}"))?;
     }
     let expected = digest(&mut client)?;
     wait_for_sync(&primary, &replica)?;
     assert_eq!(digest(&mut replica_client)?, expected);
     primary.kill()?;
-    let (_restarted, mut client) = start(with_aof().directive("command-memory-limit", "100kb"))?;
+    let (_restarted, mut client) = start(with_aof().directive("reserve-shares", "commands 200kb"))?;
     assert_eq!(digest(&mut client)?, expected);
     Ok(())
 }
@@ -208,11 +205,11 @@ fn a_whole_value_can_be_read_or_emptied_whatever_the_budget() -> Result<()> {
     client.call(&["ARSET", "a", "0", &text])?;
     run(
         &mut client,
-        "CONFIG SET command-memory-limit 100kb; JSON.GET j; ARMGET a 0 1",
+        "CONFIG SET reserve-shares 'commands 200kb'; JSON.GET j; ARMGET a 0 1",
     )?;
-    assert_refused(&mut client, "JSON.GET j $[0,0,0,0,0]", "command-memory-limit")?;
-    assert_refused(&mut client, "JSON.MGET j j j j j $", "command-memory-limit")?;
-    assert_refused(&mut client, "ARMGET a 0 0 0", "command-memory-limit")?;
+    assert_refused(&mut client, "JSON.GET j $[0,0,0,0,0]", "reserve-shares commands")?;
+    assert_refused(&mut client, "JSON.MGET j j j j j $", "reserve-shares commands")?;
+    assert_refused(&mut client, "ARMGET a 0 0 0", "reserve-shares commands")?;
     assert_eq!(ask(&mut client, "JSON.DEL j $..*")?, "101");
     Ok(())
 }

@@ -93,14 +93,14 @@ fn the_memory_limit_includes_distances_and_neighbors() -> Result<()> {
     let range = |number| format!("@g:[VECTOR_RANGE 1000 $v]=>{{$YIELD_DISTANCE_AS: d{number}}} ");
     let ranges: String = (0..100).map(range).collect();
     for (limit, query, options, fits) in [
-        ("1mb", range(0), "LIMIT 0 2000", true),
-        ("1mb", ranges, "LIMIT 0 2000", false),
-        ("50kb", "*=>[KNN 20 @g $v]".into(), "LIMIT 0 1", true),
-        ("50kb", "*=>[KNN 2000 @g $v]".into(), "LIMIT 0 1", false),
+        ("2mb", range(0), "LIMIT 0 2000", true),
+        ("2mb", ranges, "LIMIT 0 2000", false),
+        ("100kb", "*=>[KNN 20 @g $v]".into(), "LIMIT 0 1", true),
+        ("100kb", "*=>[KNN 2000 @g $v]".into(), "LIMIT 0 1", false),
     ] {
         run(
             &mut client,
-            &format!("CONFIG SET search-query-memory-limit {limit}"),
+            &format!("CONFIG SET reserve-shares 'queries {limit}'"),
         )?;
         let reply = ask(
             &mut client,

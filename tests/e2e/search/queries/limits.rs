@@ -37,14 +37,14 @@ fn a_query_fails_if_it_needs_too_much_memory() -> Result<()> {
     let (_server, mut client) = start_with_numbers(3000)?;
     let (long, too_much) = (
         "x".repeat(20_000),
-        "-The query needs more memory than search-query-memory-limit allows",
+        "-The query needs more memory than 'reserve-shares queries' allows",
     );
     let copies: String = (0..20).map(|n| format!(" text AS t{n}")).collect();
     check(
         &mut client,
         &format!(
             "HSET n:0 text {long} -> 0
-            CONFIG SET search-query-memory-limit 100000
+            CONFIG SET reserve-shares 'queries 200000'
             FT.SEARCH numbers * NOCONTENT LIMIT 0 2 -> [3000 n:0 n:1]
             FT.SEARCH numbers @n:[5] NOCONTENT LIMIT 0 1000000 -> [1 n:5]
             FT.AGGREGATE numbers * SORTBY 2 @n DESC MAX 1 -> [3000 [n 2999]]

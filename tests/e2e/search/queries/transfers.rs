@@ -69,7 +69,7 @@ fn a_query_fails_if_the_old_values_exceed_its_budget() -> Result<()> {
         )
     };
     check(&mut client, &write_all("padding", "string.rep('x', 50000)"))?;
-    check(&mut client, "CONFIG SET search-total-memory-limit 1mb")?;
+    check(&mut client, "CONFIG SET reserve-shares 'queries 1mb'")?;
     let (mut writer, is_done) = (server.connect()?, AtomicBool::new(false));
     let query = "FT.AGGREGATE numbers * LOAD 1 @copy GROUPBY 1 @copy REDUCE COUNT 0 AS n";
     thread::scope(|scope| {
@@ -80,7 +80,7 @@ fn a_query_fails_if_the_old_values_exceed_its_budget() -> Result<()> {
         let result = wait_until("a query exceeds its budget", || {
             let reply = show(&client.command(query)?);
             ensure!(reply.starts_with('-') || reply.ends_with(" n 100]]"), "{reply}");
-            Ok(reply.contains("search-total-memory-limit leaves for their old values"))
+            Ok(reply.contains("leaves for their old values"))
         });
         is_done.store(true, Relaxed);
         result.and(writes.join().expect("the writer does not panic"))
