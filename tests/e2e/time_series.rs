@@ -206,25 +206,6 @@ fn the_standalone_port_reaches_all_shards() -> Result<()> {
 }
 
 #[test]
-fn time_series_need_feature_level_2() -> Result<()> {
-    let (nodes, single) = (
-        Cluster::one_owner(1, &[("cluster-feature-level", "1")])?,
-        Server::subject()?,
-    );
-    let (source, client) = (&mut single.connect()?, &mut nodes[0].connect()?);
-    run(source, ["TS.ADD a 1 1"])?;
-    let payload = source.command("DUMP a")?;
-    let restore = [b"RESTORE", &b"a"[..], b"0", payload.bytes().unwrap_or_default()];
-    for reply in [client.command("TS.ADD a 1 1")?, client.call(&restore)?] {
-        assert!(
-            format!("{reply:?}").contains("needs feature level 2"),
-            "{reply:?}"
-        );
-    }
-    Ok(())
-}
-
-#[test]
 fn a_refusal_does_not_depend_on_the_samples_of_a_forbidden_key() -> Result<()> {
     let (nodes, single) = (Cluster::one_owner(2, &[])?, Server::subject()?);
     assert_eq!(

@@ -945,13 +945,10 @@ pub mod entry {
         Profile(SetProfile),
         #[prost(message, tag = "70")]
         RaiseLevel(RaiseLevel),
-        /// feature level 2
         #[prost(message, tag = "71")]
         PatchDefinition(PatchDefinition),
-        /// feature level 2
         #[prost(message, tag = "72")]
         SetIntent(super::Intent),
-        /// feature level 2
         #[prost(message, tag = "73")]
         Guarded(::prost::alloc::boxed::Box<Guarded>),
     }

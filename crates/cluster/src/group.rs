@@ -20,7 +20,7 @@ use holdfast_cluster_consensus::storage::{RecordCipher, StoreError};
 use holdfast_cluster_state::state::{
     Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell,
 };
-use holdfast_cluster_state::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
+use holdfast_cluster_state::{BusAddress, Feature, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
 use holdfast_engine::Engine;
 use holdfast_engine::routing::ControlPlane;
 use holdfast_engine::routing::{endpoint, failover_time};
@@ -83,6 +83,8 @@ impl RaftControlPlane {
             .ok_or("there is no port for the cluster bus: set cluster-port")?;
         let feature_level = match config.cluster_feature_level() {
             0 => NEWEST_FEATURE_LEVEL,
+            // A release must never claim this level, because a later version gives it a meaning.
+            level if cfg!(debug_assertions) && level == Feature::Artificial.level() => level,
             level => level.min(NEWEST_FEATURE_LEVEL),
         };
         let failed_since = Arc::<Mutex<BTreeMap<NodeId, Instant>>>::default();

@@ -48,7 +48,6 @@ pub mod stray_keys;
 mod bus_access;
 pub mod cluster_wide;
 mod down_reason;
-mod feature_level;
 mod obsolete;
 mod requests;
 mod round_pace;
@@ -127,8 +126,6 @@ pub struct Cluster {
     pub manual_failover: Arc<ManualFailover>,
     /// True if the data must be flushed because this node was a replica and has left its cluster.
     to_empty: AtomicBool,
-    /// True if the loaded data has been compared with the cluster's feature level.
-    is_data_level_checked: AtomicBool,
     /// True while a Raft proposal for forming the cluster is in flight. The proposal contains the initial slot layout,
     /// a swap of replicas, or the role that this node had in Redis Cluster.
     forming: AtomicBool,
@@ -225,7 +222,6 @@ impl Cluster {
             stall: Mutex::default(),
             manual_failover,
             to_empty: AtomicBool::new(false),
-            is_data_level_checked: AtomicBool::new(false),
             forming: AtomicBool::new(false),
             obsolete: obsolete::ObsoleteKeys::default(),
             seed_lookup: seeds::SeedLookup::default(),

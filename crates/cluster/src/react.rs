@@ -321,7 +321,6 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
         remove_strays(cluster, w);
     }
     doubtful_keys::reconcile(cluster);
-    crate::feature_level::check_loaded_data(cluster);
 }
 
 /// Passes the memory limit and the longest failover time to the control plane. Called once a second.

@@ -22,7 +22,7 @@ use holdfast_base_threads::blocking;
 use holdfast_cluster_shape::{Health, HealthHistory, Plan, StepAction, predecessors};
 pub use holdfast_cluster_shape::{ShapeChange, ShapeRequest};
 use holdfast_cluster_state::state::{ClusterEntry, Rejected, View, Voting};
-use holdfast_cluster_state::{Feature, NodeId, monotonic_ms};
+use holdfast_cluster_state::{NodeId, monotonic_ms};
 use parking_lot::Mutex;
 
 pub use driver::reconcile;
@@ -67,12 +67,6 @@ pub async fn request(
 ) -> Result<Plan, PlaneError> {
     // The client may have seen a change on another node that this one has not applied yet.
     cluster.plane().propose(ClusterEntry::Barrier).await?;
-    if !cluster.view().state.supports(Feature::Shape) {
-        return Err(PlaneError::Failed(format!(
-            "This command needs feature level {}. Upgrade all nodes, or raise cluster-feature-level",
-            Feature::Shape.level()
-        )));
-    }
     let _turn = cluster.shape.planning.lock().await;
     for _ in 0..REQUEST_ATTEMPTS {
         let Survey { view, facts, .. } = Survey::take(cluster).await;

@@ -38,7 +38,6 @@ pub mod working_memory;
 
 use ctx::Command;
 pub use element_expiry::removal_command;
-pub use generic::restore::restored_feature;
 pub use generic::scan::{ScanOptions, SlotCursor};
 pub use hash::import::{BOUND_FIELDSET, bind_fieldset};
 

@@ -227,12 +227,6 @@ bit_set! {
         NOT_FORWARDED = 52, "";
         /// The command only modifies the commands that follow it, so it need not wait for earlier forwarded ones.
         PREFIX = 53, "";
-        /// In a cluster, this write needs the feature level that introduced suggestions and sketches.
-        WRITES_MODULE_TYPE = 56, "";
-        /// In a cluster, this write needs the feature level that introduced expiring set members.
-        EXPIRES_MEMBERS = 61, "";
-        /// In a cluster, this write needs the feature level that introduced BLESS.
-        PROTECTS_KEYS = 58, "";
         /// Argument 3 names a fieldset of the connection. The session replaces it before it does anything else.
         USES_FIELDSET = 62, "";
     }

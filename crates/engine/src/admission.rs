@@ -142,7 +142,6 @@ pub fn admit(
         BeforeLock, Sentinel(s)                  => checks::sentinel_login(s, entry);
         // Check that this node serves the keys.
         BeforeLock, Client(s, keys)              => checks::slot(s, w, entry, frame, keys);
-        BeforeLock, Relayed(_)                   => checks::may_forward(w, entry, frame);
         BeforeLock, Client(s, _)                 => checks::bus_capacity(s, w, entry);
         // Check the server's state: memory, disk, role and replicas.
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);

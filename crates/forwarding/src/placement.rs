@@ -2,8 +2,8 @@
 //!
 //! Must not know: sessions, which node owns a slot.
 
+use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::View;
-use holdfast_cluster_state::{Feature, NodeId};
 use holdfast_commands::SlotCursor;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::{CommandGroup, Flags};
@@ -17,14 +17,9 @@ use holdfast_storage::slot::key_slot;
 /// A command without keys runs on the owner of this slot. All clients so share one node for CLIENT LIST and PUBLISH.
 pub(crate) const HOME_SLOT: u16 = 0;
 
-/// Returns the owner of [`HOME_SLOT`], if requests can be forwarded.
+/// Returns the owner of [`HOME_SLOT`].
 pub(crate) fn home(view: &View) -> Option<NodeId> {
-    let owner = view.state.owner(HOME_SLOT);
-    Some(
-        owner
-            .filter(|_| view.state.supports(Feature::Forwarding))?
-            .primary,
-    )
+    Some(view.state.owner(HOME_SLOT)?.primary)
 }
 
 /// Returns the primaries that may have keys. The first is the owner of [`HOME_SLOT`].

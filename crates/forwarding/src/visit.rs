@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use holdfast_acl::Account;
 use holdfast_base_net::stream::ClientStream;
-use holdfast_cluster_state::{Feature, NodeId};
+use holdfast_cluster_state::NodeId;
 use holdfast_engine::client::Client;
 use holdfast_engine::wait::WaitReason;
 use serde::{Deserialize, Serialize};
@@ -64,9 +64,6 @@ impl Forwarding {
         let view = self.cluster.view();
         let node = NodeId::parse(node).filter(|node| view.state.nodes.contains_key(node));
         let node = node.ok_or_else(|| io::Error::other("no member of the cluster has this id"))?;
-        if !view.state.supports(Feature::Forwarding) {
-            return Err(io::Error::other("the cluster's feature level is too low"));
-        }
         let host = self.host.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         let login = Login::of(account.name(), &account.user(), 0, &self.engine);
         let has_rights_lease = self.engine.acl.lease.is_valid(self.engine.steady_ms());

@@ -6,15 +6,12 @@
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
-use holdfast_storage::features::DataFeature;
 use holdfast_storage::types::extension::Extension;
 use holdfast_storage::value::ExtensionKind;
 
 use crate::error::RdbError;
 use crate::input::RdbInput;
 use crate::module;
-use crate::read;
-use crate::set;
 use crate::types::Type;
 use crate::write::RdbWriter;
 
@@ -44,17 +41,6 @@ static CODECS: OnceLock<&[&ExtensionCodec]> = OnceLock::new();
 /// Installs the codecs for this process. Only the first call has an effect.
 pub fn install(codecs: &'static [&'static ExtensionCodec]) {
     CODECS.get_or_init(|| codecs);
-}
-
-/// Returns the feature that the value in a DUMP payload uses, if that is an extension type or member expiry. Does not
-/// decode the value.
-pub fn feature_of_payload(payload: &[u8]) -> Option<DataFeature> {
-    let (&code, mut rest) = payload.split_first()?;
-    let ty = find(|codec| codec.rdb_type.code() == code)?.rdb_type;
-    match (ty == Type::Module2).then(|| read::len(&mut rest).ok()).flatten() {
-        Some(set::EXPIRING_ID) => Some(DataFeature::MemberExpiry),
-        id => Some(DataFeature::Extension(codec_for_input(ty, id)?.kind)),
-    }
 }
 
 /// Reads a value. `id` is the module type ID, if `ty` has one.

@@ -4,16 +4,13 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster_state::Feature;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
-use holdfast_engine::admission::{Moment, Requester, admit, slots};
+use holdfast_engine::admission::{Moment, Requester, admit};
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::worker::Source;
 use holdfast_engine::{blocking, execute};
 use holdfast_resp::Reply;
-use holdfast_search_query::analysis::Language;
-use holdfast_search_query::schema::{SchemaField, SchemaFieldKind};
 use holdfast_storage::keyspace::ShardSet;
 
 use crate::backfill;
@@ -43,7 +40,6 @@ pub(crate) fn execute(
         permit_change(request, args, &before, &change.operation)?;
         match service.keeper.cluster() {
             Some(cluster) if request.w.source == Source::Clients => {
-                check_feature_level(request, &before, &change.operation)?;
                 return changes::define(cluster, request, &before, change);
             }
             // The cluster's definitions override those in a replayed log.
@@ -57,50 +53,6 @@ pub(crate) fn execute(
             return finish(service, request, (&change.operation, dropped), outcome.count);
         }
     }
-}
-
-/// Fails if some cluster nodes could not read the definition of a new or altered index.
-fn check_feature_level(
-    request: &mut ServerRequest<'_, '_>,
-    catalog: &SearchCatalog,
-    operation: &CatalogOperation,
-) -> Result<(), ServerError> {
-    let altered;
-    let definition = if let CatalogOperation::Create { definition, .. } = operation {
-        &**definition
-    } else if let CatalogOperation::Alter { index, arguments } = operation
-        && let arguments = arguments.iter().map(Vec::as_slice).collect::<Vec<_>>()
-        && let Some(Ok(alteration)) = catalog
-            .index(index)
-            .map(|index| index.definition.alter(&arguments))
-    {
-        altered = alteration.definition;
-        &altered
-    } else {
-        return Ok(());
-    };
-    let has_text_options = definition.separators.custom().is_some()
-        || definition.min_stem_characters > 0
-        || matches!(
-            definition.language,
-            Language::Japanese | Language::Korean | Language::Thai
-        );
-    let is_shape_or_vamana = |field: &SchemaField| {
-        matches!(field.kind, SchemaFieldKind::Shape(_))
-            || matches!(&field.kind, SchemaFieldKind::Vector(vector) if vector.vamana.is_some())
-    };
-    for (feature, is_used) in [
-        (Feature::TextOptions, has_text_options),
-        (
-            Feature::ShapeAndVamanaFields,
-            definition.fields.iter().any(is_shape_or_vamana),
-        ),
-    ] {
-        if is_used && let Some(error) = slots::missing_feature(request.w, feature) {
-            return Err(ServerError(error));
-        }
-    }
-    Ok(())
 }
 
 /// Checks that the user may read the keys of each index that the command refers to. DD and TEMPORARY delete keys, so

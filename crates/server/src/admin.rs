@@ -10,7 +10,6 @@ use holdfast_admin::row::InfoLine;
 use holdfast_admin::{AdminBackend, HttpPeer};
 use holdfast_base_net::bind::Service;
 use holdfast_cluster::{in_sync, shape, stall};
-use holdfast_cluster_state::Feature;
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
 
@@ -92,8 +91,6 @@ impl AdminBackend for Server {
             "This node has no contact with a Raft leader."
         } else if lacks_owner {
             CLUSTER_DOWN
-        } else if !view.state.supports(Feature::Forwarding) {
-            "The cluster's feature level is too low for the standalone port."
         } else if stall::reason(cluster).is_some() {
             "This node is stalled. CLUSTER INFO shows the reason."
         } else if engine.is_restore_incomplete() {

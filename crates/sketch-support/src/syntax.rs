@@ -35,7 +35,7 @@ pub const fn read_spec(group: CommandGroup, acl: Acl) -> Spec {
 /// Returns the default `Spec` fields of a command that changes a sketch.
 pub const fn write_spec(read: Spec) -> Spec {
     Spec {
-        flags: flags!(Flags: WRITE, DENYOOM, MODULE, WRITES_MODULE_TYPE),
+        flags: flags!(Flags: WRITE, DENYOOM, MODULE),
         keys: &[WRITTEN_KEY],
         ..read
     }

@@ -39,7 +39,7 @@ const ADD: Command = Command {
     spec: &Spec {
         name: "ft.sugadd",
         arity: -4,
-        flags: flags!(Flags: WRITE, DENYOOM, MODULE, WRITES_MODULE_TYPE),
+        flags: flags!(Flags: WRITE, DENYOOM, MODULE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         summary: "Adds a string to a suggestion dictionary, or changes its score.",
         complexity: "O(log N), N: suggestions",
@@ -60,7 +60,7 @@ const DEL: Command = Command {
     spec: &Spec {
         name: "ft.sugdel",
         arity: 3,
-        flags: flags!(Flags: WRITE, MODULE, WRITES_MODULE_TYPE),
+        flags: flags!(Flags: WRITE, MODULE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
         summary: "Deletes a string from a suggestion dictionary.",
         complexity: "O(log N), N: suggestions",

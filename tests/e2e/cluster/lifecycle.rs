@@ -12,7 +12,7 @@ use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, redis_cli};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::replication::assert_same;
 use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Options, Role, Server, copy_folder, tool};
+use holdfast_tests::server::{Server, copy_folder, tool};
 use holdfast_tests::wait::{wait_for, wait_until};
 use holdfast_tests::writer::{Ledger, UNTHROTTLED, Writer};
 
@@ -592,12 +592,12 @@ fn a_node_restored_from_an_old_copy_is_promoted_and_a_running_copy_is_refused() 
     Ok(())
 }
 
+/// Level 2 is artificial. Only a debug build can claim it.
 #[test]
-fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing() -> Result<()> {
-    let directives = [("cluster-feature-level", "1"), ("replica-lag-max", "5000")];
+fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing_needs_debug() -> Result<()> {
+    let directives = [("replica-lag-max", "5000")];
     let mut nodes = start_shard(3, 5_000, &directives)?;
     nodes[0].ok("FT.CREATE idx SCHEMA t TAG")?;
-    let array_write = ["ARSET", "array", "0", "x"];
     let stop = AtomicBool::new(false);
     let mut client = Follower::new(&nodes);
     let written = AtomicI64::new(0);
@@ -617,15 +617,7 @@ fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing() -> Resu
         });
         let mut upgrade = || -> Result<()> {
             for (node, primary, replica) in [(2, 0, 1), (1, 0, 1), (0, 1, 0)] {
-                let refusal = format!("{:?}", nodes[0].connect()?.text(&array_write));
-                ensure!(refusal.contains("needs feature level 2"), "{refusal}");
-                let refusal = format!(
-                    "{:?}",
-                    nodes[0]
-                        .connect()?
-                        .command("FT.CREATE new MINSTEMSIZE 4 SCHEMA t TEXT")?
-                );
-                ensure!(refusal.contains("needs feature level 2"), "{refusal}");
+                ensure!(nodes[0].field("cluster_feature_level")? == "1");
                 restart_with(&mut nodes, node, &[("cluster-feature-level", "2")])?;
                 wait_for_replica(&nodes[primary], &nodes[replica])?;
                 wait_for_field(&nodes[node], "cluster_state", "ok")?;
@@ -643,49 +635,9 @@ fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing() -> Resu
         upgraded
     })?;
     wait_for_field(&nodes[1], "cluster_feature_level", "2")?;
-    Follower::new(&nodes).call(&array_write)?;
 
     restart_with(&mut nodes, 2, &[("cluster-feature-level", "1")])?;
     wait_for_field(&nodes[2], "cluster_fail_reason", "supports only level 1")
-}
-
-#[test]
-fn a_value_above_the_feature_level_cannot_be_restored_but_is_loaded_with_a_warning() -> Result<()> {
-    let source = Server::start(Role::Subject, &Options::new())?;
-    let mut client = source.connect()?;
-    client.command("ARSET array 0 x")?;
-    client.command("CF.ADD cuckoo x")?;
-    client.command("SAVE")?;
-    let (Reply::Bulk(array), Reply::Bulk(cuckoo)) =
-        (client.command("DUMP array")?, client.command("DUMP cuckoo")?)
-    else {
-        bail!("DUMP returns a string");
-    };
-    let mut nodes = start_apart(0, 5_000)?;
-    std::fs::create_dir_all(nodes.data_dir(0))?;
-    std::fs::copy(source.dir().join("dump.rdb"), nodes.data_dir(0).join("dump.rdb"))?;
-    nodes.add_node(&[("cluster-feature-level", "1")])?;
-    wait_until("the node warns", || {
-        Ok(["arrays", "cuckoo filters"]
-            .iter()
-            .all(|name| nodes[0].log().contains(&format!("The loaded data has {name}"))))
-    })?;
-    let mut client = nodes[0].connect()?;
-    assert_eq!(client.command("DBSIZE")?, Reply::Integer(2));
-    for (command, payload) in [
-        ("RESTORE", &array),
-        ("RESTORE-ASKING", &array),
-        ("RESTORE", &cuckoo),
-        ("BF.LOADCHUNK", &cuckoo),
-        ("TOPK.ADD", &cuckoo),
-    ] {
-        let refusal = format!(
-            "{:?}",
-            client.call(&[command.as_bytes(), b"copy", b"0", payload])?
-        );
-        assert!(refusal.contains("needs feature level 2"), "{refusal}");
-    }
-    Ok(())
 }
 
 #[test]

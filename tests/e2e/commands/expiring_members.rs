@@ -156,28 +156,6 @@ fn a_script_over_shards_changes_the_times_in_large_sets_once() -> Result<()> {
 }
 
 #[test]
-fn expiring_members_need_feature_level_2() -> Result<()> {
-    let (nodes, single) = (
-        Cluster::one_owner(1, &[("cluster-feature-level", "1")])?,
-        Server::subject()?,
-    );
-    let (source, client) = (&mut single.connect()?, &mut nodes[0].connect()?);
-    run(source, ["SADDEX a EX 9999 MEMBERS 1 x"])?;
-    let payload = source.command("DUMP a")?;
-    for reply in [
-        client.command("SADDEX a EX 9 MEMBERS 1 x")?,
-        client.command("SEXPIRE a 9 MEMBERS 1 x")?,
-        client.call(&[b"RESTORE", &b"a"[..], b"0", payload.bytes().unwrap_or_default()])?,
-    ] {
-        assert!(
-            format!("{reply:?}").contains("needs feature level 2"),
-            "{reply:?}"
-        );
-    }
-    Ok(())
-}
-
-#[test]
 fn the_fieldsets_of_a_connection_are_limited() -> Result<()> {
     let (server, field) = (Server::subject()?, "f".repeat(5 << 20));
     let client = &mut server.connect()?;

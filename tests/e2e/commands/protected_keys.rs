@@ -179,13 +179,3 @@ fn the_standalone_port_scans_all_shards() -> Result<()> {
     assert_eq!(protected(client)?, expected);
     Ok(())
 }
-
-#[test]
-fn bless_needs_feature_level_2() -> Result<()> {
-    let nodes = Cluster::one_owner(1, &[("cluster-feature-level", "1")])?;
-    assert_has(
-        &reply(nodes[0].server()?, "BLESS SET a NO-EVICT")?,
-        "needs feature level 2",
-    );
-    Ok(())
-}

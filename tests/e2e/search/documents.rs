@@ -179,29 +179,3 @@ fn a_cluster_answers_like_one_server_before_and_after_a_slot_migration() -> Resu
     assert_eq!(run(&mut target, digests)?, run(&mut clients[0], digests)?);
     Ok(())
 }
-
-#[test]
-fn suggestions_and_the_new_fields_need_feature_level_2() -> Result<()> {
-    let source = Server::subject()?;
-    let mut client = source.connect()?;
-    run(&mut client, "FT.SUGADD s word 1")?;
-    let payload = run(&mut client, "DUMP s")?;
-    let node = &Cluster::single(&[("cluster-feature-level", "1")])?[0];
-    let mut client = node.connect()?;
-    run(&mut client, "CLUSTER ADDSLOTSRANGE 0 16383")?;
-    wait_until("the node serves", || Ok(client.command("GET key")?.is_null()))?;
-    run(&mut client, "FT.CREATE old SCHEMA t TEXT")?;
-    run(&mut client, "FT.ADD old key 1 FIELDS t logged_as_hset")?;
-    for refusal in [
-        client.command("FT.SUGADD s word 1")?,
-        client.call(&[&b"RESTORE"[..], b"s", b"0", payload.bytes().context("a payload")?])?,
-        client.command("FT.CREATE new SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")?,
-        client.command("FT.ALTER old SCHEMA ADD s GEOSHAPE")?,
-    ] {
-        assert!(
-            format!("{refusal:?}").contains("needs feature level 2"),
-            "{refusal:?}"
-        );
-    }
-    Ok(())
-}

@@ -94,27 +94,6 @@ fn the_limits_of_the_owner_give_clear_errors() -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow"]
-fn nothing_is_forwarded_while_a_node_has_an_older_version() -> Result<()> {
-    let cluster = Cluster::start(Setup::standalone(1, 1).directive("cluster-feature-level", "1"))?;
-    expect(&mut cluster.connect_standalone(0)?, &[("SET a 1", "+OK")])?;
-    let refusal = "-ERR This command needs feature level 2, but the cluster uses level 1. Upgrade all nodes";
-    let steps = [
-        ("SELECT 1", "+OK"),
-        ("SUBSCRIBE news", "*3"),
-        ("RESET", "+RESET"),
-        ("GET a", refusal),
-        ("MULTI", "+OK"),
-        ("SET a 2", refusal),
-        ("EXEC", "-EXECABORT"),
-    ];
-    expect(&mut cluster.connect_standalone(1)?, &steps)?;
-    let clients = own_port(&cluster, 0)?.text(&["CLIENT", "LIST"])?;
-    assert!(!clients.contains(&format!("laddr={}", cluster.standalone_address(1))));
-    Ok(())
-}
-
-#[test]
 fn the_port_needs_cluster_mode() {
     let started = Server::start(Role::Subject, &Options::new().directive("standalone-port", "1"));
     let error = format!("{:#}", started.err().expect("the server refuses to start"));

@@ -287,7 +287,7 @@ pub enum ClusterEntry {
         /// The new values by name. `None` deletes the definition.
         changes: BTreeMap<Bytes, Option<Bytes>>,
     },
-    /// Edits one search definition, for commands such as FT.DICTADD. Needs [`crate::Feature::DefinitionPatches`].
+    /// Edits one search definition, for commands such as FT.DICTADD.
     PatchDefinition {
         /// The [`super::ClusterState::definitions_index`] of the old value.
         based_on: u64,
@@ -301,9 +301,9 @@ pub enum ClusterEntry {
         /// The new level.
         level: u32,
     },
-    /// Replaces the cluster's intent. Needs [`crate::Feature::Shape`].
+    /// Replaces the cluster's intent.
     SetIntent(Intent),
-    /// Applies an entry only to the state for which it was planned. Needs [`crate::Feature::Shape`].
+    /// Applies an entry only to the state for which it was planned.
     Guarded {
         /// The result of [`super::ClusterState::revision_for`] that the proposer saw.
         revision: u64,

@@ -520,15 +520,21 @@ fn a_full_state_refuses_growth_and_allows_deletion() {
 }
 
 #[test]
-fn an_edit_is_a_patch_only_if_all_members_understand_patches() {
+fn a_feature_is_supported_from_its_level_on_and_the_level_never_falls() {
+    let (mut state, level) = (cluster(), crate::Feature::Artificial.level());
+    assert!(!state.supports(crate::Feature::Artificial));
+    for (index, level) in [(10, level), (11, level - 1)] {
+        state.apply(index, &ClusterEntry::RaiseLevel { level }).unwrap();
+        assert!(state.supports(crate::Feature::Artificial));
+    }
+}
+
+#[test]
+fn an_edit_of_one_definition_is_a_patch() {
     let mut state = cluster();
     let (old, new) = (Bytes::from(vec![1; 500]), Bytes::from(vec![1; 501]));
     state.apply(10, &definitions(0, &[("a", Some(&old))])).unwrap();
-    let edit = |state: &ClusterState| state.definitions_entry([("a".into(), Some(new.clone()))].into());
-    state.feature_level = 1;
-    assert!(matches!(edit(&state), ClusterEntry::Definitions { .. }));
-    state.apply(11, &ClusterEntry::RaiseLevel { level: 2 }).unwrap();
-    let patch = edit(&state);
+    let patch = state.definitions_entry([("a".into(), Some(new.clone()))].into());
     assert!(matches!(patch, ClusterEntry::PatchDefinition { .. }));
     state.apply(12, &patch).unwrap();
     assert!(state.definitions.values().eq([&new]));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_base_threads::control;
 use holdfast_cluster_shape::{BalanceHistory, Health, Plan, ShapeChange, Step, StepAction, next_step};
 use holdfast_cluster_state::state::{ClusterState, Intent, MigrationPhase, Rejected};
-use holdfast_cluster_state::{Feature, MigrationId, NodeId, SLOTS, monotonic_ms};
+use holdfast_cluster_state::{MigrationId, NodeId, SLOTS, monotonic_ms};
 use holdfast_config::Config;
 
 use super::survey::{self, Survey};
@@ -76,11 +76,7 @@ fn may_drive(cluster: &Cluster) -> bool {
 /// Returns the step that stores the shape from `cluster-shards`, if the cluster has formed and never had one.
 pub(super) fn first_shape(config: &Config, state: &ClusterState) -> Option<Step> {
     let text = config.cluster_shards();
-    if text.eq_ignore_ascii_case("off")
-        || state.intent.is_stated
-        || !state.supports(Feature::Shape)
-        || state.assigned() < SLOTS.into()
-    {
+    if text.eq_ignore_ascii_case("off") || state.intent.is_stated || state.assigned() < SLOTS.into() {
         return None;
     }
     let shards = text.parse().ok();

@@ -23,7 +23,7 @@ const COMMON: Spec = Spec {
 
 const CHANGE: Spec = Spec {
     arity: 4,
-    flags: flags!(Flags: WRITE, FAST, PROTECTS_KEYS),
+    flags: flags!(Flags: WRITE, FAST),
     acl: flags!(Acl: DANGEROUS),
     keys: &[KeySpec::one(2, flags!(KeyFlags: RW, UPDATE))],
     values: ValueNeed::Never,

@@ -1,11 +1,9 @@
 //! RESTORE: creates a key from a DUMP payload. <https://redis.io/commands/restore>
 
 use holdfast_rdb::payload::{self, PayloadError};
-use holdfast_resp::Frame;
 use holdfast_storage::access;
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::{Class, Event};
-use holdfast_storage::features::DataFeature;
 
 use crate::args::Args;
 use crate::cost::Cost;
@@ -152,14 +150,6 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.log.rewrite(&argv);
     }
     ctx.done_ok()
-}
-
-/// Returns the newer feature that `frame`, a call of the command `spec`, would bring in a DUMP payload.
-pub fn restored_feature(spec: &Spec, frame: &Frame<'_>) -> Option<DataFeature> {
-    if ![RESTORE.spec.name, RESTORE_ASKING.spec.name].contains(&spec.name) {
-        return None;
-    }
-    holdfast_rdb::extension::feature_of_payload(frame.get(3)?)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub(crate) const SADDEX: Command = Command {
     spec: &Spec {
         name: "saddex",
         arity: -5,
-        flags: flags!(Flags: WRITE, DENYOOM, FAST, EXPIRES_MEMBERS),
+        flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Set,

@@ -14,7 +14,7 @@ pub(crate) const SEXPIRE: Command = Command {
     spec: &Spec {
         name: "sexpire",
         arity: -6,
-        flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Set,
@@ -33,7 +33,7 @@ pub(crate) const SPEXPIRE: Command = Command {
     spec: &Spec {
         name: "spexpire",
         arity: -6,
-        flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Set,
@@ -57,7 +57,7 @@ pub(crate) const SEXPIREAT: Command = Command {
     spec: &Spec {
         name: "sexpireat",
         arity: -6,
-        flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Set,
@@ -81,7 +81,7 @@ pub(crate) const SPEXPIREAT: Command = Command {
     spec: &Spec {
         name: "spexpireat",
         arity: -6,
-        flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Set,

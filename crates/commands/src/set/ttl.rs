@@ -93,7 +93,7 @@ pub(crate) const SPERSIST: Command = Command {
     spec: &Spec {
         name: "spersist",
         arity: -5,
-        flags: flags!(Flags: WRITE, FAST, EXPIRES_MEMBERS),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Set,

@@ -6,17 +6,13 @@ use std::time::Duration;
 
 use holdfast_base_memory::budget::MIN_SHARE_BYTES;
 use holdfast_base_memory::request;
-use holdfast_cluster_state::Feature;
 use holdfast_cluster_transactions::{Holds, Mode};
 use holdfast_commands::ctx::Outcome;
 use holdfast_commands::ctx::Port;
-use holdfast_commands::restored_feature;
 use holdfast_commands::spec::{CommandGroup, Flags, ValueNeed};
 use holdfast_resp::{Frame, OwnedFrame, Proto};
 use holdfast_scripting::ScriptFlags;
-use holdfast_storage::features::DataFeature;
 use holdfast_storage::keyspace::{HashedKey, Locked};
-use holdfast_storage::value::ExtensionKind;
 
 use super::{Denial, ScriptState, slots};
 use crate::acl::{self, Origin};
@@ -187,7 +183,6 @@ fn route(
     frame: &Frame<'_>,
     keys: &[HashedKey<'_>],
 ) -> Checked {
-    feature_level(w, entry, frame)?;
     // Any node may subscribe to a shard channel for the standalone port, or refuse WATCH inside MULTI.
     let is_misplaced =
         || session.multi.is_some() && entry.is(Flags::NOT_QUEUED) && !entry.is(Flags::RUNS_QUEUE);
@@ -206,34 +201,6 @@ fn route(
         // would later overwrite the client's changes to those keys.
         Err(Redirect::Ask(..)) if session.multi.is_some() && !entry.is(Flags::NOT_QUEUED) => Ok(()),
         routed => Ok(routed?),
-    }
-}
-
-/// Refuses a command or a restored value that some member of the cluster may not understand.
-#[inline(always)]
-fn feature_level(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
-    let restored = (frame.len() > 3).then(|| restored_feature(entry.spec, frame));
-    let feature = match (entry.spec.group, restored.flatten()) {
-        (CommandGroup::Array, _) | (_, Some(DataFeature::Extension(ExtensionKind::Array))) => Feature::Arrays,
-        (_, Some(DataFeature::Extension(kind))) if ExtensionKind::OWN_FORMAT.contains(&kind) => {
-            Feature::ModuleTypes
-        }
-        (_, Some(DataFeature::MemberExpiry)) => Feature::MemberExpiry,
-        _ if entry.is(Flags::EXPIRES_MEMBERS) => Feature::MemberExpiry,
-        _ if entry.is(Flags::PROTECTS_KEYS) => Feature::ProtectedKeys,
-        (CommandGroup::TimeSeries, _) => Feature::ModuleTypes,
-        _ if entry.is(Flags::WRITES_MODULE_TYPE) => Feature::ModuleTypes,
-        _ => return Ok(()),
-    };
-    slots::missing_feature(w, feature).map_or(Ok(()), |error| Err(Denial::Error(error.into())))
-}
-
-/// Refuses a request for another node that some member of the cluster may not understand.
-#[inline(always)]
-pub(super) fn may_forward(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
-    match slots::missing_feature(w, Feature::Forwarding) {
-        Some(error) => Err(error.into()),
-        None => feature_level(w, entry, frame),
     }
 }
 
@@ -760,7 +727,6 @@ pub(super) fn script_slot(
     locked: &Locked<'_>,
 ) -> Checked {
     if w.router.is_some() {
-        feature_level(w, entry, frame)?;
         if session.is_standalone {
             let is_served = slots::serves_script_call(session, w, entry, frame, locked);
             return if is_served {

@@ -4,7 +4,6 @@
 //! A command is first routed before its keys are locked. If the decision may have become outdated while waiting for the
 //! locks, the command is routed again. With the locks held, the decision stays valid until the command runs.
 
-use holdfast_cluster_state::Feature;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use holdfast_commands::spec::Flags;
@@ -81,20 +80,6 @@ pub fn is_migrating_here(w: &mut Worker, slot: u16) -> bool {
             .is_some_and(|incoming_slots| incoming_slots.contains(slot))
     };
     view.is_primary() && (is_marked() || migrates())
-}
-
-/// Returns an error reply if the cluster's feature level does not have `feature`.
-#[cold]
-pub fn missing_feature(w: &mut Worker, feature: Feature) -> Option<String> {
-    let state = &w.router.as_mut()?.reader.view().state;
-    (!state.supports(feature)).then(|| {
-        format!(
-            "ERR This command needs feature level {}, but the cluster uses level {}. Upgrade all nodes, and check their \
-             cluster-feature-level",
-            feature.level(),
-            state.feature_level
-        )
-    })
 }
 
 /// Returns `true` if this node lags behind the committed cluster state. It may then not know a slot's current owner.

@@ -307,7 +307,7 @@ impl Entry {
     /// Adds requests that wait until the client's settings are in effect on every node that needs them.
     fn sync(&mut self, session: &Session, cause: &CommandEntry, view: &View) {
         self.follow_listening(session, view);
-        if session.needs_auth() || !view.state.supports(holdfast_cluster_state::Feature::Forwarding) {
+        if session.needs_auth() {
             return;
         }
         let groups = view.groups_with_keys();

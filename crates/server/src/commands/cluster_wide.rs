@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use holdfast_cluster::cluster_wide::{applied_everywhere, rights};
 use holdfast_cluster::plane::PlaneError;
-use holdfast_cluster_state::Feature;
 use holdfast_cluster_state::state::{ClusterEntry, Rejected};
 use holdfast_engine::acl::lease;
 use holdfast_engine::blocking;
@@ -189,7 +188,7 @@ async fn propose_derived(
         let view = cluster.view();
         follow(server).await;
         let mut entry = derive()?;
-        if entry.user().is_some() && view.state.supports(Feature::Shape) {
+        if entry.user().is_some() {
             entry = ClusterEntry::Guarded {
                 revision: view.state.revision_for(&entry),
                 entry: Box::new(entry),

@@ -31,18 +31,6 @@ pub enum ExtensionKind {
     TDigest,
 }
 
-impl ExtensionKind {
-    /// The types that are saved in a format of Holdfast's own.
-    pub const OWN_FORMAT: [Self; 6] = [
-        Self::TimeSeries,
-        Self::Suggestions,
-        Self::Cuckoo,
-        Self::CountMin,
-        Self::TopK,
-        Self::TDigest,
-    ];
-}
-
 impl Kind {
     /// Returns the name reported by TYPE.
     pub const fn name(self) -> &'static str {

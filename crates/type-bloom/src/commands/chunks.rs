@@ -4,7 +4,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
-use holdfast_commands::spec::{Flags, Spec};
+use holdfast_commands::spec::Spec;
 use holdfast_sketch_support::SizeLimit;
 use holdfast_sketch_support::chunks::{self, Chunk};
 use holdfast_storage::effects::{Class, Event};
@@ -42,7 +42,6 @@ pub(super) const LOADCHUNK: Command = Command {
         arity: 4,
         summary: "Restores a chunk that BF.SCANDUMP returned.",
         args: chunks::LOADCHUNK_ARGS,
-        flags: WRITE.flags.or(Flags::WRITES_MODULE_TYPE),
         ..WRITE
     },
     cost: Cost::Arguments,

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{ClusterChange, ClusterEntry, ClusterState, Outcome, Rejected};
-use crate::Feature;
 use crate::state::patch::{self, Piece};
 use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES, is_deleted_user};
 
@@ -61,12 +60,10 @@ impl ClusterState {
         })
     }
 
-    /// Returns the entry that makes `changes` to this state's definitions. An edit of one definition becomes a patch if
-    /// the feature level allows it.
+    /// Returns the entry that makes `changes` to this state's definitions. An edit of one definition becomes a patch.
     pub fn definitions_entry(&self, changes: BTreeMap<Bytes, Option<Bytes>>) -> ClusterEntry {
         let based_on = self.definitions_index;
-        if self.supports(Feature::DefinitionPatches)
-            && changes.len() == 1
+        if changes.len() == 1
             && let Some((name, Some(new))) = changes.first_key_value()
             && let Some(old) = self.definitions.get(name)
         {
