@@ -3,7 +3,7 @@
 //! CONFIG GET, SET and REWRITE, the file parser and the sample file are derived from this table. Names, ranges and
 //! defaults come from a running redis-server 7.0.15 (CONFIG GET * and its replies to invalid values). Newer directives
 //! come from running Redis 8.8 and Valkey 9.1. To add a directive, add a row, run the tests, and regenerate
-//! `holdfast.conf` as the failing test instructs.
+//! `docs/reference/directives.conf` as the failing test instructs.
 //!
 //! ```text
 //! ReplTimeout, repl_timeout: Duration => Directive::new("repl-timeout", seconds(1, INT_MAX), "60", "Seconds of ...");

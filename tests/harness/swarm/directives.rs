@@ -164,7 +164,7 @@ fn parse_sample(sample: &str) -> BTreeMap<String, Directive> {
 /// Returns the directives of the checked-in sample file, which a test of the server keeps equal to its table.
 #[cfg(test)]
 pub(super) fn of_this_commit() -> Directives {
-    Directives::new(include_str!("../../../holdfast.conf")).unwrap()
+    Directives::new(include_str!("../../../docs/reference/directives.conf")).unwrap()
 }
 
 #[cfg(test)]

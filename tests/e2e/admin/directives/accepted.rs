@@ -31,7 +31,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn files_start_and_their_ignored_directives_are_logged() -> Result<()> {
-    let sample = include_str!("../../../../holdfast.conf");
+    let sample = include_str!("../../../../docs/reference/directives.conf");
     let (_, ignored) = sample.split_once("# Ignored:").context("no ignored directives")?;
     let ignored = ignored
         .replace("# CONFIG SET refuses other values.\n", "")
