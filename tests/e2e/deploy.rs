@@ -72,7 +72,7 @@ fn a_release_has_checksums_and_names_its_origin_needs_helm() -> Result<()> {
     let release = || {
         run(
             with_tools(&repository().join("deploy/release").to_string_lossy())?
-                .env("DEB_COMPRESSION", "none")
+                .envs([("DEB_COMPRESSION", "none"), ("WHEEL_COMPRESSION", "none")])
                 .args(["--no-image", "--binary"])
                 .args([binary.path(), directory.path()]),
         )
@@ -82,11 +82,25 @@ fn a_release_has_checksums_and_names_its_origin_needs_helm() -> Result<()> {
         .current_dir(directory.path())
         .args(["--check", "SHA256SUMS"]))?;
     let archive = format!("-linux-{}.tar.gz: OK", std::env::consts::ARCH);
-    for file in [&archive, "holdfast_", "holdfast-redis_", ".tgz: OK", "BUILD.txt"] {
+    for file in [
+        &archive,
+        "holdfast_",
+        "holdfast-redis_",
+        ".tgz: OK",
+        ".whl: OK",
+        "BUILD.txt",
+    ] {
         assert!(checked.contains(file), "{file}: {checked}");
     }
     assert!(release().is_err_and(|error| error.to_string().contains("is not empty")));
     Ok(())
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn the_wheel_gives_a_test_its_own_server_or_cluster() -> Result<()> {
+    let mut suite = Command::new(repository().join("tests/suites/wheel/run"));
+    run(suite.arg("--server").arg(Binary::find(Role::Subject)?.path())).map(drop)
 }
 
 fn check_chart(mode: &str) -> Result<()> {
