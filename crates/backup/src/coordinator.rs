@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_base_threads::control::block_on;
-use holdfast_cluster_state::state::Node;
 use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_engine::Engine;
-use holdfast_engine::routing::endpoint;
 
 use crate::catalog::{self, BackupFile, BackupManifest};
 use crate::error::{BackupError, Result, failed, transient};
@@ -34,7 +32,7 @@ pub struct BackupCoordinator<'a> {
 }
 
 struct BackupParticipant {
-    /// The node and its address. `None` if the participant is this node.
+    /// The node and its name. `None` if the participant is this node.
     node: Option<(NodeId, String)>,
     file: String,
     report: PartReport,
@@ -123,10 +121,10 @@ impl BackupCoordinator<'_> {
         let ask = async |participant: &mut BackupParticipant| {
             let request = request(participant.file.clone());
             participant.report = match (&participant.node, self.nodes) {
-                (Some((node, address)), Some(nodes)) => nodes
+                (Some((node, node_name)), Some(nodes)) => nodes
                     .ask(*node, request)
                     .await
-                    .map_err(|error| error.about(address))?,
+                    .map_err(|error| error.about(node_name))?,
                 (Some(_), None) => return Err(transient("this node is starting")),
                 (None, _) => self.local.handle(&request).await?,
             };
@@ -154,14 +152,7 @@ fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
     }
     let nodes = state.nodes.values();
     let primaries = nodes.filter(|node| state.is_primary(node.id) && state.has_slots(node.node_group));
-    let address = |node: &Node| {
-        format!(
-            "{}:{}",
-            node.endpoint.ip,
-            endpoint::port(&node.endpoint, engine.config.tls_replication())
-        )
-    };
     Ok(primaries
-        .map(|node| participant((node.id != view.me).then(|| (node.id, address(node)))))
+        .map(|node| participant((node.id != view.me).then(|| (node.id, node.name()))))
         .collect())
 }

@@ -146,10 +146,10 @@ fn drain(
             |_| Ok(()),
         ));
     }
-    let labels: Vec<_> = nodes.iter().map(|node| node.label()).collect();
+    let names: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
     let mut words = vec!["DRAIN"];
     words.extend(nodes.iter().map(|node| node.id.as_str()));
-    Ok(Change::planned(client, &format!("Drain {}", labels.join(", ")), &words)?.removing(&nodes))
+    Ok(Change::planned(client, &format!("Drain {}", names.join(", ")), &words)?.removing(&nodes))
 }
 
 fn fail_over(status: &Status, name: &str) -> Result<Change> {
@@ -158,7 +158,7 @@ fn fail_over(status: &Status, name: &str) -> Result<Change> {
         .shards
         .iter()
         .find(|shard| node.shard.as_ref() == Some(&shard.id));
-    let shard = shard.ok_or_else(|| format!("{} has no data. Name a primary or a replica.", node.label()))?;
+    let shard = shard.ok_or_else(|| format!("{} has no data. Name a primary or a replica.", node.name))?;
     let replica = status
         .members(shard)
         .filter(|other| other.role == Role::Replica && other.up && other.in_sync && !other.draining)
@@ -166,13 +166,13 @@ fn fail_over(status: &Status, name: &str) -> Result<Change> {
         .ok_or_else(|| {
             format!(
                 "A failover of {} needs a replica that is up and in sync. See 'holdfast cluster status'.",
-                node.label()
+                node.name
             )
         })?;
     let step = format!(
         "Make {} the primary in place of {}. Writes pause briefly, and none is lost",
-        replica.label(),
-        status.find(&shard.primary)?.label()
+        replica.name,
+        status.find(&shard.primary)?.name
     );
     let address = replica.address.clone();
     Ok(Change::new(

@@ -175,7 +175,7 @@ fn tell(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let state = &kept.state;
-    writeln!(out, "node:    {}", kept.node)?;
+    writeln!(out, "node:    {}", state.name_of(kept.node))?;
     writeln!(out, "log:     term {}, index {}", kept.last_term, kept.last_index)?;
     writeln!(
         out,
@@ -194,13 +194,7 @@ fn tell(
             (false, true) => "answers",
             (false, false) => "does not answer",
         };
-        writeln!(
-            out,
-            "  {} {}:{} {seen}",
-            node.id,
-            host(node),
-            node.endpoint.bus_port
-        )?;
+        writeln!(out, "  {} {} {seen}", node.id, node.name())?;
     }
     Ok(())
 }
@@ -212,14 +206,7 @@ fn report_unreachable(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn
         "\nNothing has been changed. These nodes do not answer; --yes-the-others-are-gone treats them as lost:"
     )?;
     for node in silent {
-        writeln!(
-            out,
-            "  {} {}:{} {}",
-            node.id,
-            host(node),
-            node.endpoint.port,
-            role(kept, node)
-        )?;
+        writeln!(out, "  {} {} {}", node.id, node.name(), role(kept, node))?;
     }
     writeln!(
         out,
@@ -236,7 +223,9 @@ fn report_unreachable(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn
 fn role(kept: &StoredStateSummary, node: &Node) -> String {
     let state = &kept.state;
     match state.node_groups.get(&node.node_group) {
-        Some(node_group) if node_group.primary != node.id => format!("replica of {}", node_group.primary),
+        Some(node_group) if node_group.primary != node.id => {
+            format!("replica of {}", state.name_of(node_group.primary))
+        }
         Some(node_group) => format!("primary of {} slots", state.slots_of(node_group.id).len()),
         None => String::new(),
     }

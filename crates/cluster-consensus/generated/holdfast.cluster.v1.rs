@@ -57,6 +57,8 @@ pub struct Endpoint {
     pub sentinel_port: u32,
     #[prost(uint32, tag = "18")]
     pub sentinel_tls_port: u32,
+    #[prost(string, tag = "19")]
+    pub chosen_name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Envelope {

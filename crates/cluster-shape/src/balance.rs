@@ -10,7 +10,7 @@ use holdfast_cluster_state::state::{ClusterState, Dropped, Node};
 use holdfast_cluster_state::{NodeGroupId, SlotSet};
 
 use crate::situation::{Shard, Situation, limit_bytes};
-use crate::{Facts, Health, Step, StepAction, address};
+use crate::{Facts, Health, Step, StepAction};
 
 /// The weight of a slot without its data. Empty shards then get equal numbers of slots.
 const EMPTY_SLOT_BYTES: u64 = 16;
@@ -262,7 +262,7 @@ impl<'s> Situation<'s> {
         let node = self.room(shard).1;
         format!(
             "too little memory: {} would use more than {MAX_FILL_PERCENT} % of its {}. Raise maxmemory, or add nodes",
-            address(node),
+            node.name(),
             bytes_human(limit_bytes(node))
         )
     }
@@ -271,7 +271,7 @@ impl<'s> Situation<'s> {
         match shard.members.iter().find(|node| self.health(node) < Health::New) {
             Some(node) if self.health(node) == Health::Flapping => format!(
                 "{} keeps failing. It must stay up for cluster-heal-delay, or be replaced",
-                address(node)
+                node.name()
             ),
             Some(node)
                 if self.intent.shape.is_some()
@@ -281,14 +281,14 @@ impl<'s> Situation<'s> {
             {
                 format!(
                     "{} is down. Unless it returns within cluster-heal-delay, a spare replaces it",
-                    address(node)
+                    node.name()
                 )
             }
-            Some(node) => format!("{} is down. Start it, or replace it", address(node)),
+            Some(node) => format!("{} is down. Start it, or replace it", node.name()),
             None => match shard.members.iter().find(|node| !self.fits(node, shard)) {
                 Some(node) => format!(
                     "{} has too little memory for its copy. Raise its maxmemory, or replace it",
-                    address(node)
+                    node.name()
                 ),
                 None => format!(
                     "{} has no in-sync replica that may be promoted. Add one",
@@ -306,8 +306,8 @@ impl<'s> Situation<'s> {
                 "Move {} slots ({}) from {} to {}",
                 slots.len(),
                 bytes_human(bytes),
-                address(from.primary()),
-                address(to.primary())
+                from.primary().name(),
+                to.primary().name()
             ),
             action: StepAction::MoveSlots {
                 from: from.group.fence(),

@@ -9,7 +9,7 @@ use holdfast_cluster_state::placement::neighbors;
 use holdfast_cluster_state::state::{DepartureCause, Dropped, Node};
 
 use crate::situation::{Shard, Situation, is_smaller, is_smallest, limit_bytes};
-use crate::{Health, Step, StepAction, address, predecessors};
+use crate::{Health, Step, StepAction, predecessors};
 
 /// The number of other copies in a node's zone, and on its host.
 type Crowding = (usize, usize);
@@ -35,7 +35,7 @@ impl<'s> Situation<'s> {
                     .is_none_or(is_stuck),
             };
             has_ended.then(|| {
-                self.intend("note", format!("Keep {} where it is", address(node)), |intent| {
+                self.intend("note", format!("Keep {} where it is", node.name()), |intent| {
                     intent.departures.remove(id)
                 })
             })
@@ -148,8 +148,8 @@ impl<'s> Situation<'s> {
     fn relocate(&self, node: &Node, spare: &Node) -> Step {
         let description = format!(
             "Replace {} with {}, to spread the copies across zones and hosts",
-            address(node),
-            address(spare)
+            node.name(),
+            spare.name()
         );
         self.depart(node, DepartureCause::Move, Some(spare), description)
     }
@@ -206,8 +206,8 @@ impl<'s> Situation<'s> {
             (neighbors(&rest, spare) <= neighbors(&rest, node) || !self.fits(node, shard)).then(|| {
                 let description = format!(
                     "Replace {} with {}, which has more memory",
-                    address(node),
-                    address(spare)
+                    node.name(),
+                    spare.name()
                 );
                 self.depart(node, DepartureCause::Move, Some(*spare), description)
             })
@@ -234,7 +234,7 @@ impl<'s> Situation<'s> {
                 .filter(|_| staying.len() > self.wanted(shard) && self.is_copy(shard.primary()))?;
             let description = format!(
                 "Make {} a spare, because {} has enough replicas",
-                address(node),
+                node.name(),
                 shard.name()
             );
             Some(self.depart(node, DepartureCause::Move, None, description))
@@ -273,7 +273,7 @@ impl<'s> Situation<'s> {
                     return None;
                 }
                 if node.id != shard.group.primary {
-                    return Some(Step::release(node, shard));
+                    return Some(Step::release(self.state, node, shard));
                 }
                 let heirs = self.heirs(shard).filter(|node| self.health(node) >= Health::Up);
                 Some(Step::failover(
@@ -314,7 +314,7 @@ fn without<'n>(nodes: &[&'n Node], node: &Node) -> Vec<&'n Node> {
 fn replicate(node: &Node, shard: &Shard<'_>) -> Step {
     Step {
         kind: "replicate",
-        description: format!("Make {} a replica of {}", address(node), address(shard.primary())),
+        description: format!("Make {} a replica of {}", node.name(), shard.primary().name()),
         action: StepAction::Replicate {
             node: node.id,
             primary: shard.group.primary,

@@ -176,9 +176,3 @@ pub fn predecessors<'s>(state: &'s ClusterState, node: &'s Node) -> impl Iterato
                 || !own.hostname.is_empty() && own.hostname == theirs.hostname && is_own_name())
     })
 }
-
-/// Returns the address by which messages name a node.
-pub fn address(node: &Node) -> String {
-    let at = &node.endpoint;
-    format!("{}:{}", at.ip, if at.port == 0 { at.tls_port } else { at.port })
-}

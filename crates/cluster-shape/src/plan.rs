@@ -6,7 +6,7 @@ use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, Fe
 use holdfast_cluster_state::{MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 
 use crate::situation::{Shard, Situation};
-use crate::{Facts, Health, address};
+use crate::{Facts, Health};
 
 /// Maximum size of one migration, unless a single slot is larger. A pause or a failure then affects little work.
 const MAX_MIGRATION_BYTES: u64 = 256 << 20;
@@ -110,7 +110,7 @@ impl Situation<'_> {
         if let Some(shard) = self.active.iter().find(|shard| !self.is_copy(shard.primary())) {
             return Some(format!(
                 "the primary {} is down, and no replica has taken over. Start it, or see \"Failover\" in docs/guide/cluster.md",
-                address(shard.primary())
+                shard.primary().name()
             ));
         }
         let moves = self.move_slots(u64::MAX).err();
@@ -148,20 +148,20 @@ impl Situation<'_> {
         let remedy = if let Some(node) = self.empty_nodes().find(|node| !self.fits(node, shard)) {
             format!(
                 "{} has too little memory for a copy. Raise its maxmemory",
-                address(node)
+                node.name()
             )
         } else if let Some(node) = self.empty_nodes().find(|node| !self.suits(node, shard)) {
             format!(
                 "{} has less memory than the nodes of that shard. Raise its maxmemory, or name it in CLUSTER REPLACE",
-                address(node)
+                node.name()
             )
         } else if let Some(node) = self.loners().find(|node| self.facts.of(node.id).has_keys) {
             format!(
                 "{} is not used, because it has keys of its own. Add an empty node",
-                address(node)
+                node.name()
             )
         } else if let Some(node) = shard.members.iter().find(is_missed) {
-            format!("Start {} again, or add an empty node", address(node))
+            format!("Start {} again, or add an empty node", node.name())
         } else if self.intent.shape.is_some() {
             "Add an empty node, or lower the shape with CLUSTER SHAPE".to_owned()
         } else {
@@ -182,15 +182,10 @@ impl Step {
         matches!(self.action, StepAction::MoveSlots { bytes, .. } if bytes < MAX_MIGRATION_BYTES / 2)
     }
 
-    pub(crate) fn release(node: &Node, shard: &Shard<'_>) -> Self {
+    pub(crate) fn release(state: &ClusterState, node: &Node, shard: &Shard<'_>) -> Self {
         Self {
             kind: "release",
-            description: format!(
-                "Take {} ({:.8}) out of {}",
-                address(node),
-                node.id.as_str(),
-                shard.name()
-            ),
+            description: format!("Take {} out of {}", state.name_of(node.id), shard.name()),
             action: StepAction::Release(node.id),
         }
     }
@@ -198,7 +193,7 @@ impl Step {
     pub(crate) fn failover(to: &Node, shard: &Shard<'_>) -> Self {
         Self {
             kind: "failover",
-            description: format!("Fail over from {} to {}", address(shard.primary()), address(to)),
+            description: format!("Fail over from {} to {}", shard.primary().name(), to.name()),
             action: StepAction::Failover(to.id, shard.group.fence()),
         }
     }

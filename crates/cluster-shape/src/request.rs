@@ -6,7 +6,7 @@ use holdfast_cluster_state::state::{ClusterState, Departure, DepartureCause, Int
 use holdfast_cluster_state::{NodeId, SLOTS};
 
 use crate::situation::Situation;
-use crate::{Facts, Health, Plan, address};
+use crate::{Facts, Health, Plan};
 
 /// Without a shape, a drain leaves a shard this many copies, if it had that many.
 const MIN_COPIES: usize = 2;
@@ -165,7 +165,7 @@ fn check_successor(now: &Situation<'_>, old: NodeId, new: NodeId) -> Result<(), 
     let Some(shard) = now.active.iter().find(|shard| shard.group.id == old.node_group) else {
         return Err(format!(
             "{} belongs to no shard that stays. Drain it instead",
-            address(old)
+            old.name()
         ));
     };
     let is_reserved = now
@@ -188,7 +188,7 @@ fn check_successor(now: &Situation<'_>, old: NodeId, new: NodeId) -> Result<(), 
     };
     Err(format!(
         "Cannot replace the node: {} {fault}. Choose another one",
-        address(new)
+        new.name()
     ))
 }
 

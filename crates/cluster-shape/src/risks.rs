@@ -8,7 +8,7 @@ use holdfast_cluster_state::state::{ClusterState, Node};
 
 use crate::balance::MAX_FILL_PERCENT;
 use crate::situation::{Shard, Situation, limit_bytes};
-use crate::{Facts, Health, address};
+use crate::{Facts, Health};
 
 /// Describes each way in which the loss of one node, host or zone would stop the cluster or a shard, or cause
 /// evictions.
@@ -75,7 +75,7 @@ fn outgrown_members(now: &Situation<'_>, shard: &Shard<'_>) -> Vec<String> {
         format!(
             "Node {} has too little memory for {}: {} for {} of data. As the primary, it evicts keys or refuses \
              writes. Raise its maxmemory, or replace it",
-            address(node),
+            node.name(),
             shard.name(),
             bytes_human(limit_bytes(node)),
             bytes_human(used_bytes)
@@ -95,7 +95,7 @@ fn place_with(nodes: &[&Node], count: usize) -> Option<String> {
         Some(format!("{kind} {name}"))
     };
     match count {
-        1 => Some(format!("node {}", address(nodes.first()?))),
+        1 => Some(format!("node {}", nodes.first()?.name())),
         _ => find("host", Node::host).or_else(|| find("zone", Node::zone)),
     }
 }

@@ -8,7 +8,7 @@ use holdfast_cluster_state::placement::neighbors;
 use holdfast_cluster_state::state::{DepartureCause, Node, Shape, Voting};
 
 use crate::situation::{Shard, Situation};
-use crate::{Health, Step, StepAction, address, predecessors};
+use crate::{Health, Step, StepAction, predecessors};
 
 impl Situation<'_> {
     /// Starts or withdraws the removal of a shard.
@@ -92,7 +92,7 @@ impl Situation<'_> {
             .min_by_key(rank)?;
         Some(self.intend(
             "add-shard",
-            format!("Start a new shard on {}", address(node)),
+            format!("Start a new shard on {}", node.name()),
             |intent| {
                 intent.growing.insert(node.node_group);
                 intent.is_rebalancing = true;
@@ -110,14 +110,14 @@ impl Situation<'_> {
             let node = group.members[1..]
                 .iter()
                 .find(|node| is_unwanted || !self.stays(node))?;
-            (is_empty || is_gone).then(|| Step::release(node, group))
+            (is_empty || is_gone).then(|| Step::release(self.state, node, group))
         })
     }
 
     /// Removes a node that has left its shard from the cluster. The Raft leader first moves its vote.
     pub(crate) fn forget(&self) -> Option<Step> {
         self.loners().find_map(|node| {
-            let name = format!("{} ({:.8})", address(node), node.id.as_str());
+            let name = self.state.name_of(node.id);
             if self.departure(node).is_some() {
                 // A silent node that has just given up slots may still have the decision of a transaction.
                 let had_slots = self

@@ -7,7 +7,7 @@ use holdfast_cluster_state::state::{
 };
 use holdfast_cluster_state::{NodeId, SlotSet};
 
-use crate::{Facts, Health, Step, StepAction, address};
+use crate::{Facts, Health, Step, StepAction};
 
 /// A node with this percentage of the memory of another counts as equally large, because equal machines differ a little.
 const SAME_SIZE_PERCENT: u64 = 90;
@@ -26,7 +26,7 @@ impl<'s> Shard<'s> {
     }
 
     pub(crate) fn name(&self) -> String {
-        format!("the shard of {}", address(self.primary()))
+        format!("the shard of {}", self.primary().name())
     }
 }
 

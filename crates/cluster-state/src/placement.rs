@@ -99,7 +99,7 @@ pub fn single_points_of_failure(state: &ClusterState) -> Vec<String> {
     if let [voter] = voters[..] {
         points.push(format!(
             "the loss of node {} stops the cluster, because it is the only voter (three voters need three nodes)",
-            voter.id
+            voter.name()
         ));
     } else if let Some(place) = name(zone, host) {
         points.push(format!(

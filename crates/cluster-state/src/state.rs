@@ -278,6 +278,25 @@ impl ClusterState {
         self.node_groups.get(&self.nodes.get(&node)?.node_group)
     }
 
+    /// Returns a member's name, or the ID of any other node. If members share the name, adds the start of the ID.
+    pub fn name_of(&self, id: NodeId) -> String {
+        let Some(name) = self.nodes.get(&id).map(Node::name) else {
+            return id.to_string();
+        };
+        if self.nodes_named(&name).len() > 1 {
+            return format!("{name} ({:.8})", id.as_str());
+        }
+        name
+    }
+
+    /// Returns the members with this ID or name. A node that has lost its files shares its name with its former ID.
+    pub fn nodes_named(&self, name: &str) -> Vec<&Node> {
+        match NodeId::parse(name) {
+            Some(id) => Vec::from_iter(self.nodes.get(&id)),
+            None => self.nodes.values().filter(|node| node.name() == name).collect(),
+        }
+    }
+
     /// Returns `true` if the node is the primary of its node group.
     pub fn is_primary(&self, node: NodeId) -> bool {
         self.node_group_of(node)

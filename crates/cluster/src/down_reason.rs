@@ -7,7 +7,6 @@ use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{Node, View};
 use holdfast_config::Config;
-use holdfast_engine::routing::endpoint;
 
 use super::{Cluster, history};
 
@@ -101,8 +100,7 @@ fn names(nodes: &[&Node]) -> String {
     let mut text = String::new();
     for node in nodes.iter().take(MAX_LISTED_NODES) {
         let comma = if text.is_empty() { "" } else { ", " };
-        let at = &node.endpoint;
-        let _always = write!(text, "{comma}{}:{}", at.ip, endpoint::port(at, false));
+        let _always = write!(text, "{comma}{}", node.name());
     }
     if nodes.len() > MAX_LISTED_NODES {
         let _always = write!(text, " and {} more", nodes.len() - MAX_LISTED_NODES);

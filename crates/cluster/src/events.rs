@@ -48,7 +48,7 @@ pub(crate) fn observe(cluster: &Cluster) {
         .map(|node| {
             format!(
                 "{} is {}",
-                name(node),
+                now.name_of(node.id),
                 if down.contains(&node.id) { "down" } else { "up" }
             )
         })
@@ -131,7 +131,12 @@ fn compare_settings(before: &ClusterState, now: &ClusterState, found: &mut Vec<S
 
 fn compare_migrations(before: &ClusterState, now: &ClusterState, found: &mut Vec<String>) {
     let primary = |group: NodeGroupId| {
-        let find = |state: &ClusterState| state.nodes.get(&state.node_groups.get(&group)?.primary).map(name);
+        let find = |state: &ClusterState| {
+            state
+                .nodes
+                .get(&state.node_groups.get(&group)?.primary)
+                .map(Node::name)
+        };
         find(now)
             .or_else(|| find(before))
             .unwrap_or_else(|| "a removed shard".into())
@@ -161,8 +166,8 @@ fn compare_migrations(before: &ClusterState, now: &ClusterState, found: &mut Vec
 }
 
 fn compare_nodes(before: &ClusterState, now: &ClusterState, found: &mut Vec<String>) {
-    for (id, node) in &now.nodes {
-        let mut note = |text: &str| found.push(format!("{} {text}", name(node)));
+    for id in now.nodes.keys() {
+        let mut note = |text: &str| found.push(format!("{} {text}", now.name_of(*id)));
         let Some(group) = now.node_group_of(*id) else {
             continue;
         };
@@ -177,16 +182,15 @@ fn compare_nodes(before: &ClusterState, now: &ClusterState, found: &mut Vec<Stri
             Some(DepartureCause::Move) | None => {}
         }
         let same_group = old_group.filter(|old| old.id == group.id);
-        let name_in = |state: &ClusterState, id| state.nodes.get(&id).map(name).unwrap_or_default();
         match (same_group, group.primary == *id) {
             (Some(old), true) if old.primary != *id => {
                 note(&format!(
                     "has taken over as primary from {}",
-                    name_in(before, old.primary)
+                    before.name_of(old.primary)
                 ));
             }
             (None, true) if old_group.is_some() && !now.has_slots(group.id) => note("has left its shard"),
-            (None, false) => note(&format!("is now a replica of {}", name_in(now, group.primary))),
+            (None, false) => note(&format!("is now a replica of {}", now.name_of(group.primary))),
             _ => {}
         }
         match (
@@ -202,14 +206,5 @@ fn compare_nodes(before: &ClusterState, now: &ClusterState, found: &mut Vec<Stri
         .nodes
         .values()
         .filter(|node| !now.nodes.contains_key(&node.id));
-    found.extend(gone.map(|node| format!("{} has been removed", name(node))));
-}
-
-fn name(node: &Node) -> String {
-    let endpoint = &node.endpoint;
-    format!(
-        "{}:{}",
-        endpoint.ip,
-        holdfast_engine::routing::endpoint::port(endpoint, endpoint.port == 0)
-    )
+    found.extend(gone.map(|node| format!("{} has been removed", before.name_of(node.id))));
 }

@@ -318,7 +318,10 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         return;
     };
     let now = running.get_or_insert_with(|| {
-        tracing::warn!("Manual failover requested by replica {}.", request.to);
+        tracing::warn!(
+            "Manual failover requested by replica {}.",
+            view.state.name_of(request.to)
+        );
         ActiveFailover {
             to: request.to,
             epoch: request.epoch,
@@ -379,7 +382,7 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
     };
     tracing::info!(
         "Manual failover: replica {} has caught up and is taking over",
-        request.to
+        view.state.name_of(request.to)
     );
     // Only an in-sync replica can be promoted. The requesting replica has caught up, so add it to the in-sync set
     // unless it is already a member.

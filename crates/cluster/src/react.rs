@@ -202,8 +202,8 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         }
         ConfiguredRole::Replica { host, port, node } => {
             tracing::info!(
-                "This node is now a replica of node {} ({host}:{port})",
-                shard.primary
+                "This node is now a replica of node {}",
+                view.state.name_of(shard.primary)
             );
             if before
                 .and_then(View::my_node_group)

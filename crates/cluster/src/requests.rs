@@ -57,8 +57,10 @@ pub(crate) async fn send(
         Instant::now() + timeout,
     );
     let response = cluster.calls.call(node, &message, timeout).await;
-    let response = response.map_err(|error| PlaneError::Unknown(format!("node {node} {error}")))?;
-    let revision = response.map_err(|error| PlaneError::Failed(format!("Node {node} replied: {error}")))?;
+    let name = || cluster.view().state.name_of(node);
+    let response = response.map_err(|error| PlaneError::Unknown(format!("node {} {error}", name())))?;
+    let revision =
+        response.map_err(|error| PlaneError::Failed(format!("Node {} replied: {error}", name())))?;
     // The request has succeeded even if this node is cut off before it learns of the change.
     let _timed_out = tokio::time::timeout_at(deadline.into(), apply_up_to(cluster, revision)).await;
     Ok(())

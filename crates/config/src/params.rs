@@ -275,9 +275,9 @@ table! {
         "TLS port to advertise to clients; 0 uses the TLS port advertised to nodes.").identity();
     ClusterAnnounceHostname, cluster_announce_hostname: String => Directive::new("cluster-announce-hostname", TEXT, "",
         "Host name to advertise to clients.").check(hostname).identity();
-    ClusterAnnounceHumanNodename => Directive::new("cluster-announce-human-nodename", TEXT, "",
-        "Name of this node in logs.").check(node_name)
-        .unsupported("logs identify nodes by ID or address").identity();
+    ClusterAnnounceHumanNodename, cluster_announce_human_nodename: String =>
+        Directive::new("cluster-announce-human-nodename", TEXT, "",
+        "Name of this node in commands, reports and logs; empty uses its address.").check(node_name).identity();
     ClusterAnnounceIp, cluster_announce_ip: String => Directive::new("cluster-announce-ip", TEXT, "",
         "IP address to advertise; empty uses the actual address.").identity();
     ClusterAnnouncePort, cluster_announce_port: u16 => Directive::new("cluster-announce-port", PORT, "0",

@@ -145,6 +145,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     };
     forwarding.engine.waits.wake(WaitReason::Cluster);
     let is_home = || placement::home(&cluster.view()) == Some(node);
+    let name = cluster.view().state.name_of(node);
     match connected {
         Ok((link, stream)) => {
             if is_home() {
@@ -153,7 +154,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
             tokio::select! {
                 ended = link.run(stream, || forwarding.engine.steady_ms(), || None, |_, _| {}) => {
                     if let Err(error) = ended {
-                        tracing::info!("The forwarding link to node {node} has ended: {error}");
+                        tracing::info!("The forwarding link to node {name} has ended: {error}");
                     }
                 }
                 () = role_changed() => {}
@@ -162,7 +163,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
         }
         Err(error) => {
             if before.is_none_or(|before| before.failure.is_none()) {
-                tracing::warn!("Cannot forward requests to node {node}: {error}");
+                tracing::warn!("Cannot forward requests to node {name}: {error}");
             }
             tokio::time::sleep(RECONNECT_DELAY).await;
             if placement::primaries(&cluster.view()).any(|primary| primary == node) {

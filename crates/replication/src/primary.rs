@@ -197,13 +197,11 @@ impl Primary {
         let client = Arc::clone(&session.client);
         let who = session.introduction.take().map(|who| *who).unwrap_or_default();
         let codecs = replication.engine.config.repl_compression().codecs();
-        let replica = Arc::new(AttachedReplica::new(
-            Arc::clone(&client),
-            who,
-            is_old,
-            codecs,
-            steady_ms,
-        ));
+        let mut replica = AttachedReplica::new(Arc::clone(&client), who, is_old, codecs, steady_ms);
+        if let (Some(routing), Some(node)) = (replication.engine.routing.get(), replica.node) {
+            replica.node_name = Some(routing.view().state.name_of(node));
+        }
+        let replica = Arc::new(replica);
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;

@@ -146,3 +146,50 @@ fn errors_say_what_to_do() -> Result<()> {
     assert_fails(tool(node, &format!("rebalance --yes {login}")), "NOPERM");
     Ok(())
 }
+
+/// Starts the primary `alpha`, its replica `beta`, and the spare `gamma`.
+fn named_shard() -> Result<Cluster> {
+    let mut nodes = Cluster::one_shard(1)?;
+    for (node, name) in ["alpha", "beta", "gamma"].into_iter().enumerate() {
+        nodes[node].ok(&format!("CONFIG SET cluster-announce-human-nodename {name}"))?;
+        nodes.set_at_next_start(node, "cluster-announce-human-nodename", name);
+    }
+    nodes.wait_for_all("all nodes vote, and know the names", |client| {
+        let status = client.text(&["CLUSTER", "STATUS"])?;
+        Ok(!status.contains(r#""name":"127."#) && !status.contains(r#""voter":false"#))
+    })?;
+    tool(&nodes[0], "status --wait")?;
+    Ok(nodes)
+}
+
+#[test]
+fn commands_plans_events_and_logs_use_the_chosen_name() -> Result<()> {
+    let mut nodes = named_shard()?;
+    let plan = tool(&nodes[0], "drain beta --dry-run")?;
+    assert!(
+        plan.contains("Take beta out of the shard of alpha") && !plan.contains("127."),
+        "{plan}"
+    );
+    assert!(
+        nodes
+            .ask(0, "CLUSTER REPLACE beta gamma DRYRUN")?
+            .contains("Make gamma a replica of alpha")
+    );
+    nodes[2].ok("CLUSTER REPLICATE alpha")?;
+    wait_until("the primary logs the sync", || {
+        Ok(nodes[0].log().contains("Replica gamma asks"))
+    })?;
+    nodes.kill(2);
+    wait_until("the failure is reported", || {
+        Ok(tool(&nodes[0], "events")?.contains("gamma is down")
+            && nodes[0].log().contains("Marking node gamma as"))
+    })?;
+
+    nodes[1].ok("CONFIG SET cluster-announce-human-nodename gamma")?;
+    wait_until("two nodes have one name", || {
+        Ok(!nodes.ask(0, "CLUSTER STATUS")?.contains("beta"))
+    })?;
+    assert_fails(nodes.ask(0, "CLUSTER FORGET gamma"), "Several nodes");
+    assert_fails(tool(&nodes[0], "failover gamma --yes"), "Name one by its ID");
+    Ok(())
+}

@@ -134,14 +134,14 @@ fn a_half_moved_slot_is_counted_once_and_a_dead_primary_is_an_error() -> Result<
     })?;
     shop.compare(&cluster)?;
 
-    let id = cluster.id(other).to_owned();
+    let name = cluster.address(other);
     cluster.kill(other);
     wait_until("the error names the dead node", || {
         let reply = cluster
             .connect(source)?
             .command("FT.SEARCH products * LIMIT 0 0 TIMEOUT 200")?;
         ensure!(reply.is_error(), "a partial result: {reply:?}");
-        Ok(format!("{reply:?}").contains(&format!("cannot answer for all slots: node {id}")))
+        Ok(format!("{reply:?}").contains(&format!("cannot answer for all slots: node {name}")))
     })
 }
 

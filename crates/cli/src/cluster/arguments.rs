@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use holdfast_backup::RestoreConnection;
 
-const NODE_NAMES: &str = "A NODE is an address, a host name, the name of a machine, or at least the first 8 characters \
-    of an ID. 'holdfast cluster status' shows them.";
+const NODE_NAMES: &str = "A NODE is a node's name. It may also be an address, a host name, a machine, or at least \
+    the first 8 characters of an ID. 'holdfast cluster status' shows them.";
 
 /// The arguments of the `cluster` subcommand.
 #[derive(Debug, Args)]

@@ -45,7 +45,7 @@ pub fn add(client: &ClusterClient<'_>, status: &Status, addresses: &[String]) ->
 
 pub fn replace(client: &mut ClusterClient<'_>, status: &Status, old: &str, new: &str) -> Result<Change> {
     let old = status.find(old)?;
-    let title = format!("Replace {} with {new}", old.label());
+    let title = format!("Replace {} with {new}", old.name);
     let is_member = status.find(new).is_ok_and(|node| node.up) || !new.contains(':');
     let newcomer = if is_member {
         None
@@ -60,9 +60,9 @@ pub fn replace(client: &mut ClusterClient<'_>, status: &Status, old: &str, new: 
         ("add", format!("Add {new} as an empty node")),
         (
             "replicate",
-            format!("Give it the data and the role of {}", old.label()),
+            format!("Give it the data and the role of {}", old.name),
         ),
-        ("forget", format!("Remove {}", old.label())),
+        ("forget", format!("Remove {}", old.name)),
     ]);
     let (is_active, old_id) = (is_active(status), old.id.clone());
     let change = Change::new(&title, plan, move |client| {

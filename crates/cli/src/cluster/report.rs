@@ -6,8 +6,8 @@ use serde_json::json;
 use super::Report;
 use super::status::{Node, Plan, Role, SHORT_ID_LEN, Shard, State, Status};
 
-const COLUMNS: [&str; 11] = [
-    "NODE", "ID", "ROLE", "STATE", "VOTE", "ZONE", "MACHINE", "MEMORY", "SLOTS", "KEYS", "DATA",
+const COLUMNS: [&str; 12] = [
+    "NODE", "ID", "ROLE", "STATE", "VOTE", "ZONE", "MACHINE", "ADDRESS", "MEMORY", "SLOTS", "KEYS", "DATA",
 ];
 
 /// An element of the reply to CLUSTER EVENTS.
@@ -169,13 +169,14 @@ fn row(status: &Status, node: &Node, shard: Option<&Shard>) -> [String; COLUMNS.
         (false, false) => "",
     };
     [
-        format!("{}{}", if is_replica { "  " } else { "" }, node.label()),
+        format!("{}{}", if is_replica { "  " } else { "" }, node.name),
         node.id.chars().take(SHORT_ID_LEN).collect(),
         format!("{:?}", node.role).to_lowercase(),
         format!("{state}{}", if node.draining { ", draining" } else { "" }),
         vote.to_owned(),
         node.zone.clone(),
         node.host.clone(),
+        node.address.clone(),
         node.used_memory.map(size).unwrap_or_default(),
         shard.map(|shard| shard.slots.to_string()).unwrap_or_default(),
         shard

@@ -74,6 +74,7 @@ pub struct Shard {
 #[derive(Deserialize)]
 pub struct Node {
     pub id: String,
+    pub name: String,
     pub address: String,
     pub hostname: String,
     pub zone: String,
@@ -116,9 +117,12 @@ impl Status {
         }
     }
 
-    /// Returns the nodes that have this name. Fails if there is none.
+    /// Returns the nodes that have this name, or else this address, machine or ID. Fails if there is none.
     pub fn find_all(&self, name: &str) -> Result<Vec<&Node>> {
-        let mut found: Vec<_> = self.nodes.iter().filter(|node| node.has_name(name)).collect();
+        let mut found: Vec<_> = self.nodes.iter().filter(|node| node.name == name).collect();
+        if found.is_empty() {
+            found.extend(self.nodes.iter().filter(|node| node.matches(name)));
+        }
         if found.is_empty() {
             for address in name.to_socket_addrs().into_iter().flatten() {
                 let address = format!("{}:{}", address.ip(), address.port());
@@ -156,19 +160,11 @@ impl Plan {
 }
 
 impl Node {
-    /// Returns the address, with the host name if there is one.
-    pub fn label(&self) -> String {
-        match self.short_hostname() {
-            "" => self.address.clone(),
-            name => format!("{} ({name})", self.address),
-        }
-    }
-
     fn short_hostname(&self) -> &str {
         self.hostname.split('.').next().unwrap_or_default()
     }
 
-    fn has_name(&self, name: &str) -> bool {
+    fn matches(&self, name: &str) -> bool {
         let names = [self.short_hostname(), &self.hostname, &self.address, &self.host];
         !name.is_empty() && names.contains(&name) || name.len() >= SHORT_ID_LEN && self.id.starts_with(name)
     }

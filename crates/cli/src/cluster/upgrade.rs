@@ -12,7 +12,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub fn check(status: &Status) -> Report {
     let problems = problems(status);
     let mut order: Vec<_> = status.nodes.iter().collect();
-    order.sort_by_key(|node| (node.role == Role::Primary, &node.address));
+    order.sort_by_key(|node| (node.role == Role::Primary, &node.name));
     let raises_level = NEWEST_FEATURE_LEVEL > status.feature_level;
     let mut text = if problems.is_empty() {
         let lines = order.iter().map(|node| {
@@ -23,7 +23,7 @@ pub fn check(status: &Status) -> Report {
             };
             format!(
                 "{} runs {}{advice}",
-                node.label(),
+                node.name,
                 node.version.as_deref().unwrap_or_default()
             )
         });
@@ -44,7 +44,7 @@ pub fn check(status: &Status) -> Report {
     let json = json!({
         "ready": problems.is_empty(),
         "problems": problems,
-        "order": order.iter().map(|node| &node.address).collect::<Vec<_>>(),
+        "order": order.iter().map(|node| &node.name).collect::<Vec<_>>(),
         "raises_feature_level": raises_level,
     });
     Report {
@@ -76,14 +76,14 @@ fn problems(status: &Status) -> Vec<String> {
         if !node.up || node.version.is_none() {
             problems.push(format!(
                 "{} does not answer. Start, replace or drain it",
-                node.label()
+                node.name
             ));
         } else if node.role == Role::Replica && !node.in_sync {
-            problems.push(format!("{} is not in sync", node.label()));
+            problems.push(format!("{} is not in sync", node.name));
         } else if is_only_copy {
             problems.push(format!(
                 "{} has no replica, so its slots are down while it restarts",
-                node.label()
+                node.name
             ));
         }
     }

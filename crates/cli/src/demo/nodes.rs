@@ -215,6 +215,7 @@ impl Node {
             .args(DIRECTIVES.split_whitespace())
             .args(directives.split_whitespace())
             .args(["--dir", &self.name, "--cluster-host-id", &self.name])
+            .args(["--cluster-announce-human-nodename", &self.name])
             .args(["--port", &self.ports.client.to_string()])
             .args(["--standalone-port", &self.ports.standalone.to_string()])
             .args(["--admin-port", &self.ports.admin.to_string()])

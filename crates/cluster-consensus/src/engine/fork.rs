@@ -47,6 +47,7 @@ pub fn fork(restored: Restored, name: &ForkName) -> Result<Restored, Malformed> 
     }
     for node in state.nodes.values_mut() {
         node.endpoint = Endpoint {
+            chosen_name: std::mem::take(&mut node.endpoint.chosen_name),
             placement: std::mem::take(&mut node.endpoint.placement),
             ..Endpoint::default()
         };

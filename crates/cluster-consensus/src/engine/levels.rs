@@ -30,8 +30,8 @@ impl ConsensusEngine {
         let (cluster, theirs) = (self.state.feature_level, envelope.feature_level);
         if theirs < cluster && !matches!(payload, Payload::Refusal(_)) {
             self.out.events.push(ConsensusEvent::Excluded(format!(
-                "The node at {}:{} supports only feature level {theirs}, but the cluster uses level {cluster}",
-                at.ip, at.port
+                "The node {} supports only feature level {theirs}, but the cluster uses level {cluster}",
+                at.name()
             )));
             self.reply_at(envelope.from, at, Payload::Refusal(proto::Refusal::default()));
         }

@@ -180,7 +180,12 @@ impl PeerSender {
     }
 
     fn notice(&self) -> String {
-        format!("peer {}:{}", self.address.host, self.address.port)
+        let (view, BusAddress { host, port }) = (self.shared.view.get(), &self.address);
+        let mut endpoints = view.state.nodes.values().map(|node| &node.endpoint);
+        match endpoints.find(|at| !at.chosen_name.is_empty() && BusAddress::from(*at) == self.address) {
+            Some(at) => format!("peer {} at {host}:{port}", at.chosen_name),
+            None => format!("peer {host}:{port}"),
+        }
     }
 
     /// Logs a warning if a stream ended with an error. The warning is rate-limited, even across reconnects.

@@ -326,7 +326,9 @@ impl Driver {
                 "Some slots are not served yet, because their previous owner does not answer and may still serve \
                  them. Waiting until its slot lease has expired, which takes about cluster-node-timeout"
             ),
-            ConsensusEvent::Election { primary, verdict } => log_verdict(*primary, *verdict),
+            ConsensusEvent::Election { primary, verdict } => {
+                log_verdict(&self.shared.view.get(), *primary, *verdict)
+            }
             ConsensusEvent::FailoverTime(ms) => {
                 if self
                     .engine
@@ -349,6 +351,7 @@ impl Driver {
 
     /// Logs the nodes that have gone down or come back.
     fn note_down(&self, nodes: &[NodeId]) {
+        let view = self.shared.view.get();
         let before = std::mem::replace(&mut *self.shared.peers.down.lock(), nodes.to_vec());
         for node in nodes.iter().filter(|node| !before.contains(node)) {
             if *node == self.engine.node_id() {
@@ -357,18 +360,14 @@ impl Driver {
                      allows: this process, its machine or the network stalled"
                 );
             } else {
-                let view = self.shared.view.get();
-                let endpoint = view.state.nodes.get(node).map(|node| &node.endpoint);
-                let address = endpoint.map_or_else(
-                    || "address unknown".to_owned(),
-                    |at| format!("{}:{}", at.ip, if at.port == 0 { at.tls_port } else { at.port }),
-                );
+                let node = view.state.name_of(*node);
                 tracing::warn!(
-                    "Marking node {node} ({address}) as failing: no message from it for longer than cluster-failover-time allows"
+                    "Marking node {node} as failing: no message from it for longer than cluster-failover-time allows"
                 );
             }
         }
         for node in before.iter().filter(|node| !nodes.contains(node)) {
+            let node = view.state.name_of(*node);
             tracing::info!("Clear FAIL state for node {node}: it is reachable again or has left the cluster");
         }
     }
@@ -400,23 +399,29 @@ fn has_new_group(before: &View, now: &View) -> bool {
 }
 
 /// Logs the leader's verdict for a node group whose primary does not serve.
-fn log_verdict(primary: NodeId, verdict: Verdict) {
+fn log_verdict(view: &View, primary: NodeId, verdict: Verdict) {
+    let name = |node| view.state.name_of(node);
     let text = match verdict {
         Verdict::Resume => return,
         Verdict::Promote(node, FailoverKind::Lossy) => {
-            format!("node {node} takes over. It has the longest history, but it may lack acknowledged writes")
+            format!(
+                "node {} takes over. It has the longest history, but it may lack acknowledged writes",
+                name(node)
+            )
         }
-        Verdict::Promote(node, _) => format!("node {node} takes over"),
+        Verdict::Promote(node, _) => format!("node {} takes over", name(node)),
         Verdict::WaitFor(node) => format!(
-            "waiting for node {node}, which may have newer data (cluster-primary-wait-time, min-in-sync-replicas). \
+            "waiting for node {}, which may have newer data (cluster-primary-wait-time, min-in-sync-replicas). \
              To stop waiting, send CLUSTER FAILOVER FORCE to a replica, or CLUSTER FORGET a lost replica. That gives up \
-             the writes that only this node has"
+             the writes that only this node has",
+            name(node)
         ),
         Verdict::Blocked(node) => format!(
-            "node {node} has the longest history, but it cannot be promoted automatically \
-             (cluster-replica-no-failover, replica-priority). Send it CLUSTER FAILOVER FORCE, or CLUSTER FORGET it"
+            "node {} has the longest history, but it cannot be promoted automatically \
+             (cluster-replica-no-failover, replica-priority). Send it CLUSTER FAILOVER FORCE, or CLUSTER FORGET it",
+            name(node)
         ),
         Verdict::NoCandidate => "no replica with data can be promoted automatically".to_owned(),
     };
-    tracing::warn!("Primary {primary} is down or has restarted: {text}");
+    tracing::warn!("Primary {} is down or has restarted: {text}", name(primary));
 }

@@ -19,6 +19,8 @@ pub struct Endpoint {
     pub bus_port: u16,
     /// The value of `cluster-announce-hostname`, or an empty string if it is not set.
     pub hostname: String,
+    /// The value of `cluster-announce-human-nodename`. Use [`Endpoint::name`], which falls back to the address.
+    pub chosen_name: String,
     /// The address that IPv4 clients see instead of `ip`.
     pub client_ipv4: Option<Ipv4Addr>,
     /// The address that IPv6 clients see instead of `ip`.
@@ -70,13 +72,25 @@ pub enum Voting {
 pub const MAX_ADDRESS_BYTES: usize = 255;
 
 impl Endpoint {
-    /// Returns `true` if the IP and host name are safe to include in the space-separated lines of CLUSTER NODES, and
+    /// Returns the name that the operator has chosen, or else `ip:port`.
+    pub fn name(&self) -> String {
+        if !self.chosen_name.is_empty() {
+            return self.chosen_name.clone();
+        }
+        format!(
+            "{}:{}",
+            self.ip,
+            if self.port == 0 { self.tls_port } else { self.port }
+        )
+    }
+
+    /// Returns `true` if the IP and the names are safe to include in the space-separated lines of CLUSTER NODES, and
     /// the zone and host ID are safe to log.
     pub fn is_valid(&self) -> bool {
         let is_name = |text: &String| text.len() <= MAX_ADDRESS_BYTES && !text.contains(char::is_control);
         is_name(&self.placement.zone)
             && is_name(&self.placement.host_id)
-            && [&self.ip, &self.hostname].iter().all(|text| {
+            && [&self.ip, &self.hostname, &self.chosen_name].iter().all(|text| {
                 text.len() <= MAX_ADDRESS_BYTES
                     && text
                         .bytes()
@@ -132,6 +146,14 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns the node's name in all commands, reports and logs. A node without a name or an address has only its ID.
+    pub fn name(&self) -> String {
+        if self.endpoint.chosen_name.is_empty() && self.endpoint.ip.is_empty() {
+            return self.id.to_string();
+        }
+        self.endpoint.name()
+    }
+
     /// Returns the node's availability zone, which is empty if none is set.
     pub fn zone(&self) -> &str {
         &self.endpoint.placement.zone

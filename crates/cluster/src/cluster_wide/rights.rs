@@ -72,6 +72,7 @@ async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
         let failed_for = Duration::from_millis(cluster.plane().peer(node).failed_for_ms);
         let left = longest.saturating_sub(began.elapsed().max(failed_for));
         if left.is_zero() {
+            let node = cluster.view().state.name_of(node);
             tracing::warn!(
                 "Node {node} has not confirmed a change of the users. It serves no data until it has caught up, except \
                  to administrators that connect from its own machine or that its own configuration admits. If that has no \

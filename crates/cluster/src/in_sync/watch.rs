@@ -280,8 +280,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
             let Due { add, remove } = due;
             tracing::info!(
                 "Replicas in sync: adding {:?}, removing {:?}",
-                names(&add),
-                names(&remove)
+                names(&view, &add),
+                names(&view, &remove)
             );
             let (fence, removed) = (node_group.fence(), remove.clone());
             (ClusterEntry::InSync { fence, add, remove }, removed)
@@ -310,8 +310,8 @@ fn propose(cluster: &Arc<Cluster>, epoch: u64, entry: ClusterEntry, removed: Vec
     });
 }
 
-fn names(nodes: &[NodeId]) -> Vec<String> {
-    nodes.iter().map(ToString::to_string).collect()
+fn names(view: &View, nodes: &[NodeId]) -> Vec<String> {
+    nodes.iter().map(|node| view.state.name_of(*node)).collect()
 }
 
 impl Inner {

@@ -115,6 +115,7 @@ pub fn lacking_replicas(cluster: &Cluster, id: MigrationId, offset: u64) -> Resu
         Ok(_) => 0,
         Err(DropRefusal::Copies(missing)) => missing,
         Err(DropRefusal::Memory(node)) => {
+            let node = view.state.name_of(node);
             return Err(format!(
                 "OOM on node {node}, the imported keys would fill more than 95 % of 'maxmemory'."
             ));

@@ -34,9 +34,9 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AttemptError {
     #[error("node {0} {1}")]
-    Call(NodeId, BusCallError),
+    Call(String, BusCallError),
     #[error("node {0} {1}")]
-    Refused(NodeId, String),
+    Refused(String, String),
     #[error(transparent)]
     Coverage(#[from] CoverageError),
     #[error("MIGRATE is moving keys")]
@@ -47,10 +47,6 @@ pub(super) enum AttemptError {
 }
 
 impl AttemptError {
-    fn down(node: NodeId) -> Self {
-        Self::Refused(node, "is down".to_owned())
-    }
-
     fn may_pass(&self) -> bool {
         match self {
             Self::Call(_, BusCallError::Unreachable(_))
@@ -127,7 +123,7 @@ impl SearchNode {
         let view = self.routing.view();
         let replicas = view.state.node_groups.values().flat_map(|group| &group.replicas);
         let send = |&node: &NodeId| match self.failed_node(&[node]) {
-            Some(node) => Err(AttemptError::down(node)),
+            Some(node) => Err(self.down_error(node)),
             None => Ok(self.send(node, request, task, deadline)),
         };
         let calls: Vec<_> = replicas.map(send).collect();
@@ -190,10 +186,12 @@ impl SearchNode {
         let call = self
             .calls
             .call_with_body(node, &request, body, deadline, self.search.query_budget());
+        let routing = Arc::clone(&self.routing);
         async move {
-            let refused = |reason: &str| AttemptError::Refused(node, reason.to_owned());
+            let name = || routing.view().state.name_of(node);
+            let refused = |reason: &str| AttemptError::Refused(name(), reason.to_owned());
             let response = call.await.map_err(|error| match error {
-                CallError::Bus(error) => AttemptError::Call(node, error),
+                CallError::Bus(error) => AttemptError::Call(name(), error),
                 CallError::NotAnswered => refused(&error.to_string()),
             });
             match response? {
@@ -202,6 +200,10 @@ impl SearchNode {
                 answer @ (NodeResponse::Done | NodeResponse::Answered(_), _) => Ok(answer),
             }
         }
+    }
+
+    fn down_error(&self, node: NodeId) -> AttemptError {
+        AttemptError::Refused(self.routing.view().state.name_of(node), "is down".to_owned())
     }
 
     /// Asks the primaries once. If `gaps_from` is set, it leaves out those that are marked as failed.
@@ -224,7 +226,7 @@ impl SearchNode {
         while let Some(node) = self.failed_node(&running) {
             running.retain(|other| *other != node);
             if gaps_from.is_none() || running.is_empty() {
-                return Err(AttemptError::down(node));
+                return Err(self.down_error(node));
             }
         }
         let asked = AskedNodes {
@@ -321,7 +323,7 @@ impl SearchNode {
     /// frozen node even after a replica had taken over.
     async fn until_a_node_fails(&self, nodes: &[NodeId]) -> AttemptError {
         let changes = self.engine.waits.notifier(WaitReason::Cluster);
-        AttemptError::down(changes.until(|| self.failed_node(nodes)).await)
+        self.down_error(changes.until(|| self.failed_node(nodes)).await)
     }
 
     fn failed_node(&self, nodes: &[NodeId]) -> Option<NodeId> {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster_shape::{Health, Plan, Step, StepAction, address, next_step, risks};
+use holdfast_cluster_shape::{Health, Plan, Step, StepAction, next_step, risks};
 use holdfast_cluster_state::state::{Node, Observed, Voting};
 use holdfast_cluster_state::{NodeGroupId, NodeId};
 use holdfast_engine::routing::endpoint;
@@ -86,7 +86,7 @@ impl Survey {
             let reason = self.reports.get(&node.id)?.outage.as_ref()?;
             Some(format!(
                 "The primary {} already refuses requests: {reason}",
-                address(node)
+                node.name()
             ))
         });
         let mut shards = Vec::from_iter(state.first_slots());
@@ -117,7 +117,7 @@ impl Survey {
         let primary = |group| {
             Some(&state.nodes[&state.node_groups[&group].primary])
                 .filter(is_up)
-                .map(address)
+                .map(Node::name)
         };
         let migrations = state.migrations.values().filter_map(|migration| {
             let (from, to) = (primary(migration.from)?, primary(migration.to)?);
@@ -143,7 +143,7 @@ impl Survey {
         let syncs = behind.filter_map(|node| {
             Some(format!(
                 "{} is syncing with {}",
-                address(node),
+                node.name(),
                 primary(node.node_group)?
             ))
         });
@@ -180,6 +180,7 @@ impl Survey {
         };
         json!({
             "id": node.id.as_str(),
+            "name": node.name(),
             "address": format!("{}:{}", node.endpoint.ip, endpoint::port(&node.endpoint, by_tls)),
             "hostname": node.endpoint.hostname,
             "zone": node.zone(),

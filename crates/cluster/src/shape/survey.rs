@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_base_threads::blocking;
-use holdfast_cluster_shape::{Facts, Health, NodeFacts, address};
+use holdfast_cluster_shape::{Facts, Health, NodeFacts};
 use holdfast_cluster_state::NodeId;
-use holdfast_cluster_state::state::View;
+use holdfast_cluster_state::state::{Node, View};
 use holdfast_replication::replica::LinkState;
 use serde::{Deserialize, Serialize};
 
@@ -216,7 +216,7 @@ fn failing_sync(cluster: &Cluster, view: &View) -> Option<String> {
         view.my_node_group()?.primary,
     );
     let (failures, error) = link.failures();
-    let name = |id| view.state.nodes.get(id).map(address);
+    let name = |id| view.state.nodes.get(id).map(Node::name);
     if failures < LASTING_SYNC_FAILURES
         || link.state() == LinkState::Transfer
         || cluster.plane().peer(primary).failed

@@ -81,6 +81,7 @@ pub fn own(config: &Config) -> Endpoint {
             port => port,
         },
         hostname: config.cluster_announce_hostname(),
+        chosen_name: config.cluster_announce_human_nodename(),
         client_ipv4: config.cluster_announce_client_ipv4().parse().ok(),
         client_ipv6: config.cluster_announce_client_ipv6().parse().ok(),
         client_port: config.cluster_announce_client_port(),

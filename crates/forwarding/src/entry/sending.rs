@@ -138,8 +138,12 @@ impl Entry {
                     self.send_request(number, at, unchanged_since, session, now);
                 }
                 Err(NoLink::Failed(_)) if is_optional => self.fail(number, ""),
-                Err(NoLink::Failed(why)) => return Err(format!("node {node} is unreachable: {why}")),
-                Err(NoLink::Connecting) => return Err(format!("node {node} is unreachable")),
+                Err(NoLink::Failed(why)) => {
+                    return Err(format!("node {} is unreachable: {why}", view.state.name_of(node)));
+                }
+                Err(NoLink::Connecting) => {
+                    return Err(format!("node {} is unreachable", view.state.name_of(node)));
+                }
             }
         }
         self.queue.next_unsent = self.queue.numbers().end;

@@ -76,6 +76,8 @@ pub struct AttachedReplica {
     /// True from the start of a full sync until the replica has caught up. During that time, the primary keeps all data
     /// that it has not yet sent to the replica, and may throttle writers.
     is_catching_up: AtomicBool,
+    /// The replica's name in the cluster, when it connected.
+    pub(super) node_name: Option<String>,
 }
 
 impl AttachedReplica {
@@ -113,6 +115,7 @@ impl AttachedReplica {
             has_snapshot: AtomicBool::new(false),
             place: AtomicU64::new(0),
             is_catching_up: AtomicBool::new(false),
+            node_name: None,
         }
     }
 
@@ -126,8 +129,11 @@ impl AttachedReplica {
         self.ip().eq_ignore_ascii_case(host) && self.who.port == i64::from(port)
     }
 
-    /// Returns `ip:port`, or the client id if the replica's port is not known yet.
+    /// Returns the node's name in a cluster, or `ip:port`, or the client id if the replica's port is not known yet.
     pub fn name(&self) -> String {
+        if let Some(name) = &self.node_name {
+            return name.clone();
+        }
         match self.who.port {
             0 => format!("client id #{}", self.client.id),
             port => format!("{}:{port}", self.ip()),

@@ -564,7 +564,7 @@ fn invalid_admin_commands_are_rejected() {
         ),
         (
             format!("CLUSTER FORGET {other}"),
-            "-ERR Node 0202020202020202020202020202020202020202 owns slots: move them away first ",
+            "-ERR Node 10.0.0.2:7002 owns slots: move them away first ",
         ),
         (
             format!("CLUSTER FORGET {}", node.me),

@@ -65,15 +65,20 @@ pub(super) fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
 }
 
 impl ClusterCall<'_, '_> {
-    /// Looks up a node by id.
+    /// Looks up a node by its ID or its name.
     pub(super) fn node(&self, name: &[u8]) -> Option<&Node> {
-        let id = NodeId::parse(std::str::from_utf8(name).ok()?)?;
-        self.view.state.nodes.get(&id)
+        self.known_node(name).ok()
     }
 
     pub(super) fn known_node(&self, name: &[u8]) -> Result<&Node, ServerError> {
-        self.node(name)
-            .ok_or_else(|| error(format_args!("Unknown node {}", text(name))))
+        match self.view.state.nodes_named(&String::from_utf8_lossy(name))[..] {
+            [node] => Ok(node),
+            [] => Err(error(format_args!("Unknown node {}", text(name)))),
+            _ => Err(error(format_args!(
+                "Several nodes have the name {}. Use an ID from CLUSTER NODES",
+                text(name)
+            ))),
+        }
     }
 
     pub(super) fn owns(&self, slot: u16) -> bool {
@@ -301,7 +306,7 @@ pub fn meet(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// Handles `CLUSTER FORGET node-id`. A dead primary's slots become unassigned if no replica can take them.
 pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let name = ask.args.get(2);
-    let Some(node) = ask.node(name).map(|node| node.id) else {
+    if ask.node(name).is_none() {
         let id = std::str::from_utf8(name).ok().and_then(NodeId::parse);
         let has_departed = |id| ask.cluster.has_departed(id, ask.server.engine.steady_ms());
         let former = &ask.view.state.former;
@@ -320,8 +325,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             // redis-cli sends FORGET to every node, but the first FORGET has already removed the node cluster-wide.
             return Ok(deferred_ok());
         }
-        return Err(error(format_args!("Unknown node {}", text(name))));
-    };
+    }
+    let node = ask.known_node(name)?.id;
     if node == ask.view.me {
         return Err(error("I tried hard but I can't forget myself..."));
     }
@@ -342,7 +347,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             // `UnknownNode` counts as success, because a concurrent CLUSTER FORGET may have removed the node first.
             Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_))) => Ok("OK".to_owned()),
             Err(PlaneError::Rejected(Rejected::HasSlots(node))) => Err(PlaneError::Failed(format!(
-                "Node {node} owns slots: move them away first"
+                "Node {} owns slots: move them away first",
+                cluster.view().state.name_of(node)
             ))),
             Err(error) => Err(error),
         }
@@ -359,6 +365,7 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
         return Ok(None);
     };
     if let Some(alive) = node_group.replicas.iter().find(|id| !is_dead(id)) {
+        let [node, alive] = [node, *alive].map(|id| ask.view.state.name_of(id));
         return Err(error(format_args!(
             "Node {node} has the replica {alive}, which can take its place: send CLUSTER FAILOVER TAKEOVER to that replica first"
         )));
@@ -380,8 +387,9 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
         return Ok(None);
     }
     tracing::warn!(
-        "CLUSTER FORGET: node {node} was the last one with the keys of {} slots, which are now unserved. \
+        "CLUSTER FORGET: node {} was the last one with the keys of {} slots, which are now unserved. \
          `redis-cli --cluster fix` gives them to other nodes, without keys",
+        ask.view.state.name_of(node),
         slots.len()
     );
     Ok(Some(ClusterEntry::RemoveSlots {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};
 use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
-use holdfast_cluster_state::{MigrationId, NodeId, SlotSet};
+use holdfast_cluster_state::{MigrationId, SlotSet};
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -240,8 +240,7 @@ pub fn migrate_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// Validates the target of a migration and returns its node group (a primary and its replicas).
 fn target<'a>(ask: &'a ClusterCall<'_, '_>, name: &[u8]) -> Result<&'a NodeGroup, ServerError> {
     let shown = String::from_utf8_lossy(name).into_owned();
-    let id = NodeId::parse(&shown).filter(|id| ask.view.state.nodes.contains_key(id));
-    let id = id.ok_or_else(|| error(format_args!("Unknown node {shown}")))?;
+    let id = ask.known_node(name)?.id;
     let node_group = ask
         .view
         .state

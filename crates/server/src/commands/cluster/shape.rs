@@ -51,7 +51,7 @@ const CLUSTER_DRAIN: ClusterCommand = ClusterCommand {
         ..REQUEST
     },
     cost: Cost::Global,
-    run: changes(|ask| submit(ask, drain)),
+    run: changes(|ask| submit(ask, |words| drain(ask, words))),
 };
 
 const CLUSTER_REBALANCE: ClusterCommand = ClusterCommand {
@@ -75,7 +75,7 @@ const CLUSTER_REPLACE: ClusterCommand = ClusterCommand {
         ..REQUEST
     },
     cost: Cost::Global,
-    run: changes(|ask| submit(ask, replace)),
+    run: changes(|ask| submit(ask, |words| replace(ask, words))),
 };
 
 const CLUSTER_SHAPE: ClusterCommand = ClusterCommand {
@@ -135,7 +135,7 @@ fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 }
 
 /// Submits the request that `parse` reads from the arguments before DRYRUN.
-fn submit(ask: &ClusterCall<'_, '_>, parse: fn(&[&[u8]]) -> Parsed) -> Outcome {
+fn submit(ask: &ClusterCall<'_, '_>, parse: impl Fn(&[&[u8]]) -> Parsed) -> Outcome {
     let mut words: Vec<&[u8]> = ask.args.from(2).collect();
     let is_dry_run = words
         .pop_if(|word| word.eq_ignore_ascii_case(b"dryrun"))
@@ -147,12 +147,15 @@ fn submit(ask: &ClusterCall<'_, '_>, parse: fn(&[&[u8]]) -> Parsed) -> Outcome {
     })))
 }
 
-fn drain(words: &[&[u8]]) -> Parsed {
+fn drain(ask: &ClusterCall<'_, '_>, words: &[&[u8]]) -> Parsed {
     match words {
         [] => Err(syntax_error()),
         [word] if word.eq_ignore_ascii_case(b"cancel") => Ok(ShapeRequest::CancelDrains),
         _ => Ok(ShapeRequest::Drain(
-            words.iter().copied().map(node_id).collect::<Result<_, _>>()?,
+            words
+                .iter()
+                .map(|word| node_id(ask, word))
+                .collect::<Result<_, _>>()?,
             DepartureCause::Drain,
         )),
     }
@@ -165,11 +168,11 @@ fn rebalance(words: &[&[u8]]) -> Parsed {
         .ok_or_else(syntax_error)
 }
 
-fn replace(words: &[&[u8]]) -> Parsed {
+fn replace(ask: &ClusterCall<'_, '_>, words: &[&[u8]]) -> Parsed {
     let [old, new] = words else {
         return Err(syntax_error());
     };
-    Ok(ShapeRequest::Replace(node_id(old)?, node_id(new)?))
+    Ok(ShapeRequest::Replace(node_id(ask, old)?, node_id(ask, new)?))
 }
 
 fn change_shape(words: &[&[u8]]) -> Parsed {
@@ -201,8 +204,12 @@ fn change_shape(words: &[&[u8]]) -> Parsed {
     Ok(ShapeRequest::Shape(change))
 }
 
-fn node_id(word: &[u8]) -> Result<NodeId, ServerError> {
-    NodeId::parse(&text(word)).ok_or_else(|| error(format_args!("Unknown node {}", text(word))))
+/// An ID is checked later, because this node may not have learned of a new member yet.
+fn node_id(ask: &ClusterCall<'_, '_>, word: &[u8]) -> Result<NodeId, ServerError> {
+    match NodeId::parse(&text(word)) {
+        Some(id) => Ok(id),
+        None => Ok(ask.known_node(word)?.id),
+    }
 }
 
 fn syntax_error() -> ServerError {
