@@ -117,15 +117,18 @@ services:
       test: redis-cli ping | grep -x PONG
   failover-1:
     <<: *failover-node
+    command: --cluster-announce-human-nodename failover-1
     build: *build
     ports: ["127.0.0.1:${FAILOVER_1_ADMIN_PORT:-9011}:9121"]
     volumes: ["failover-1:/data", "failover-backups:/backups"]
   failover-2:
     <<: *failover-node
+    command: --cluster-announce-human-nodename failover-2
     ports: ["127.0.0.1:${FAILOVER_2_ADMIN_PORT:-9012}:9121"]
     volumes: ["failover-2:/data", "failover-backups:/backups"]
   failover-3:
     <<: *failover-node
+    command: --cluster-announce-human-nodename failover-3
     ports: ["127.0.0.1:${FAILOVER_3_ADMIN_PORT:-9013}:9121"]
     volumes: ["failover-3:/data", "failover-backups:/backups"]
 
@@ -134,7 +137,7 @@ services:
     <<: *node
     build: *build
     command: >-
-      --cluster-host-id node-1 --availability-zone zone-1
+      --cluster-announce-human-nodename node-1 --cluster-host-id node-1 --availability-zone zone-1
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_1_PORT:-7001}
     ports:
       - 127.0.0.1:${NODE_1_PORT:-7001}:6379
@@ -144,7 +147,7 @@ services:
   node-2:
     <<: *node
     command: >-
-      --cluster-host-id node-2 --availability-zone zone-2
+      --cluster-announce-human-nodename node-2 --cluster-host-id node-2 --availability-zone zone-2
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_2_PORT:-7002}
     ports:
       - 127.0.0.1:${NODE_2_PORT:-7002}:6379
@@ -154,7 +157,7 @@ services:
   node-3:
     <<: *node
     command: >-
-      --cluster-host-id node-3 --availability-zone zone-3
+      --cluster-announce-human-nodename node-3 --cluster-host-id node-3 --availability-zone zone-3
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_3_PORT:-7003}
     ports:
       - 127.0.0.1:${NODE_3_PORT:-7003}:6379
@@ -164,7 +167,7 @@ services:
   node-4:
     <<: *node
     command: >-
-      --cluster-host-id node-4 --availability-zone zone-1
+      --cluster-announce-human-nodename node-4 --cluster-host-id node-4 --availability-zone zone-1
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_4_PORT:-7004}
     ports:
       - 127.0.0.1:${NODE_4_PORT:-7004}:6379
@@ -174,7 +177,7 @@ services:
   node-5:
     <<: *node
     command: >-
-      --cluster-host-id node-5 --availability-zone zone-2
+      --cluster-announce-human-nodename node-5 --cluster-host-id node-5 --availability-zone zone-2
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_5_PORT:-7005}
     ports:
       - 127.0.0.1:${NODE_5_PORT:-7005}:6379
@@ -184,7 +187,7 @@ services:
   node-6:
     <<: *node
     command: >-
-      --cluster-host-id node-6 --availability-zone zone-3
+      --cluster-announce-human-nodename node-6 --cluster-host-id node-6 --availability-zone zone-3
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_6_PORT:-7006}
     ports:
       - 127.0.0.1:${NODE_6_PORT:-7006}:6379

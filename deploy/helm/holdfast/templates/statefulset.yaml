@@ -101,6 +101,8 @@ spec:
             # By this name, the cluster recognizes a pod that has lost its volume.
             - --cluster-announce-hostname
             - $(POD_NAME).{{ include "holdfast.name" . }}-pods.{{ .Release.Namespace }}.svc
+            - --cluster-announce-human-nodename
+            - $(POD_NAME)
             - --cluster-host-id
             - $(NODE_NAME)
             {{- if not .Values.zones.nodeLabel }}
