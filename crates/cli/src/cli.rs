@@ -149,7 +149,7 @@ pub struct Healthcheck {
     /// The private key of the client certificate.
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
-    /// Also accept a server that is loading its data. Use this for liveness probes.
+    /// Also accept a server that is loading its data, or whose cluster is down. Use this for liveness probes.
     #[arg(long)]
     pub live: bool,
     /// Reply timeout, in milliseconds.

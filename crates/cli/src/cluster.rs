@@ -19,12 +19,13 @@ mod status;
 mod upgrade;
 
 use std::io::Write;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 use arguments::{ClusterAction, ShapeOptions};
-use change::Change;
+use change::{Change, Goal};
 use client::ClusterClient;
 use status::{Plan, Role, Status};
 
@@ -70,16 +71,30 @@ fn perform(tool: &ClusterTool) -> Result<Report> {
     delay_signals(holdfast_base_threads::control::start).map_err(ToString::to_string)?;
     let client = &mut ClusterClient::connect(&tool.connection)?;
     let status = client.status()?;
+    let reports_service = matches!(
+        tool.action,
+        ClusterAction::Status { .. } | ClusterAction::UpgradeCheck | ClusterAction::Pause
+    );
+    if !status.serving && !reports_service {
+        change::say(&format!("{}\n", report::service(&status)));
+    }
     let (change, consent) = match &tool.action {
-        ClusterAction::Status { wait: false } => return Ok(report::status(status)),
-        ClusterAction::Status { wait: true } => {
-            return change::wait(client, &[], false, change::NEW_NODES_TIMEOUT).map(report::status);
+        ClusterAction::Status { wait: None } => return Ok(report::status(status)),
+        ClusterAction::Status { wait: Some(seconds) } => {
+            let goal = Goal {
+                needs_all_nodes: true,
+                ..Goal::default()
+            };
+            return change::wait(client, &goal, Duration::from_secs(*seconds)).map(report::status);
         }
         ClusterAction::Events => return Ok(report::events(&client.json::<Vec<_>>(&["EVENTS"])?)),
         ClusterAction::UpgradeCheck => return Ok(upgrade::check(&status)),
         ClusterAction::Pause => {
             client.call(&["SHAPE", "PAUSE"])?;
-            return client.status().map(report::status);
+            return Ok(Report {
+                is_success: true,
+                ..report::status(client.status()?)
+            });
         }
         ClusterAction::Resume(consent) => (Change::planned(client, "Resume", &["SHAPE", "RESUME"])?, consent),
         ClusterAction::Rebalance(consent) => (

@@ -3,6 +3,8 @@
 //! Every reply except LOADING counts as healthy. A server that refuses writes because its disk is full must not be
 //! restarted, because its memory may hold the only copy of acknowledged writes.
 //!
+//! A node whose cluster is down answers PING, so the check also reads CLUSTER INFO if that needs no login.
+//!
 //! Must not know: passwords.
 
 mod tls;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use clap::Parser;
 use holdfast_base_net::client::{ClientError, ClientLimits, ConnectOptions, RespClient};
 use holdfast_base_threads::control;
+use holdfast_resp::RespValue;
 use tokio::net::UnixStream;
 
 use crate::cli::Healthcheck;
@@ -20,28 +23,30 @@ use crate::cli::Healthcheck;
 /// The client's limits. It needs no timeout of its own, because `--timeout-ms` limits the whole check.
 const LIMITS: ClientLimits = ClientLimits {
     timeout: Duration::MAX,
-    max_reply_bytes: 4096,
+    max_reply_bytes: 16 << 10,
 };
 
-/// Runs the check. Returns `false` if the server is loading its data, or if the reply is not RESP.
+/// Runs the check. Returns `false` if the server is loading its data, if its cluster is down, or if the reply is not RESP.
 ///
 /// # Errors
 /// Returns a descriptive error if the server is unreachable or does not reply in time.
 pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
     let timeout = Duration::from_millis(options.timeout_ms);
     let line = match read_health_file(options) {
-        None => ask_within(options, timeout)?,
+        None => ask_within(options, options.live, timeout)?,
         Some(text) if text.is_empty() => "-LOADING The server is starting".to_owned(),
         Some(text) => {
             let target = Healthcheck::try_parse_from(["healthcheck"].into_iter().chain(text.lines()));
             ask_within(
                 &target.map_err(|error| format!("HOLDFAST_HEALTH_FILE: {error}"))?,
+                options.live,
                 timeout,
             )?
         }
     };
     writeln!(out, "{line}").map_err(|e| e.to_string())?;
-    Ok(line == "+PONG" || line.starts_with('-') && (options.live || !line.starts_with("-LOADING")))
+    let is_unready = line.starts_with("-LOADING") || line.starts_with("-CLUSTERDOWN");
+    Ok(line == "+PONG" || line.starts_with('-') && (options.live || !is_unready))
 }
 
 /// Reads the file named by `HOLDFAST_HEALTH_FILE`, in which the server says how to connect to it. Returns `None` if the
@@ -54,7 +59,7 @@ fn read_health_file(options: &Healthcheck) -> Option<String> {
 }
 
 /// Sends PING and waits for the reply. `timeout` also covers the DNS lookup and the handshake.
-fn ask_within(target: &Healthcheck, timeout: Duration) -> Result<String, String> {
+fn ask_within(target: &Healthcheck, live: bool, timeout: Duration) -> Result<String, String> {
     let (host, port) = tcp_address(target);
     let name = match &target.socket {
         Some(path) => path.display().to_string(),
@@ -62,7 +67,7 @@ fn ask_within(target: &Healthcheck, timeout: Duration) -> Result<String, String>
     };
     control::start().map_err(ToString::to_string)?;
     let reply = control::block_on(async {
-        let reply = tokio::time::timeout(timeout, ping(target)).await;
+        let reply = tokio::time::timeout(timeout, ping(target, live)).await;
         reply.map_err(|_| ClientError::Timeout)?
     });
     match reply {
@@ -83,7 +88,7 @@ fn tcp_address(target: &Healthcheck) -> (&str, u16) {
     )
 }
 
-async fn ping(target: &Healthcheck) -> Result<Vec<u8>, ClientError> {
+async fn ping(target: &Healthcheck, live: bool) -> Result<Vec<u8>, ClientError> {
     let mut client = match &target.socket {
         Some(path) => RespClient::over_unix(UnixStream::connect(path).await?, LIMITS),
         None => {
@@ -102,7 +107,38 @@ async fn ping(target: &Healthcheck) -> Result<Vec<u8>, ClientError> {
         }
     };
     client.queue(&[b"PING"]);
-    client.line().await
+    let line = client.line().await?;
+    if !live
+        && line.starts_with(b"+PONG")
+        && let Some(reason) = cluster_outage(&mut client).await
+    {
+        return Ok(format!("-CLUSTERDOWN Clients are not being served: {reason}").into_bytes());
+    }
+    Ok(line)
+}
+
+/// Returns the reason why the server's cluster is down. A cluster without slots does not count, because scripts wait for
+/// healthy nodes before they create it.
+async fn cluster_outage(client: &mut RespClient) -> Option<String> {
+    let mut read = async |command: &[&[u8]]| {
+        client.queue(command);
+        let RespValue::Bulk(text) = client.value().await.ok()? else {
+            return None;
+        };
+        Some(String::from_utf8_lossy(&text).into_owned())
+    };
+    // Outside a cluster, CLUSTER INFO would count as an error in the server's statistics.
+    if !read(&[b"INFO", b"cluster"]).await?.contains("cluster_enabled:1") {
+        return None;
+    }
+    let info = read(&[b"CLUSTER", b"INFO"]).await?;
+    let field = |prefix: &str| info.lines().find_map(|line| line.strip_prefix(prefix));
+    let is_down = field("cluster_state:")? != "ok" && field("cluster_slots_assigned:")? != "0";
+    is_down.then(|| {
+        field("cluster_fail_reason:")
+            .unwrap_or("see CLUSTER INFO")
+            .to_owned()
+    })
 }
 
 #[cfg(test)]
@@ -137,7 +173,7 @@ mod tests {
         assert!(is_healthy(b"-LOADING\r\n", "--live"));
         assert!(!is_healthy(b"HTTP/1.1 400 Bad Request\r\n", "--live"));
         assert!(!is_healthy(b"", ""));
-        assert!(!is_healthy(&[b'x'; 5000], ""));
+        assert!(!is_healthy(&[b'x'; 20_000], ""));
     }
 
     #[test]

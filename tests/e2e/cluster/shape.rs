@@ -272,7 +272,9 @@ fn the_status_names_a_primary_that_runs_but_does_not_serve() -> Result<()> {
     for node in (0..4).filter(|node| *node != primary) {
         cluster.kill(node);
     }
-    expect(&cluster, "CLUSTER STATUS", "already refuses requests").map(drop)
+    let outage = format!("{}: ", cluster.address(primary));
+    expect(&cluster, "CLUSTER STATUS", r#""unserved_slots":16384"#)?;
+    expect(&cluster, "CLUSTER STATUS", &outage).map(drop)
 }
 
 #[test]

@@ -11,10 +11,15 @@ use serde_json::Value;
 
 /// Runs the tool against `node`. Returns its standard output, or fails with all its output.
 fn answer(node: &Node, arguments: &str, input: &str) -> Result<String> {
+    holdfast(
+        &format!("cluster {arguments} --port={}", node.address().port()),
+        input,
+    )
+}
+
+fn holdfast(arguments: &str, input: &str) -> Result<String> {
     let mut child = Command::new(Binary::find(Role::Subject)?.path())
-        .arg("cluster")
         .args(arguments.split(' '))
-        .arg(format!("--port={}", node.address().port()))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -124,7 +129,7 @@ fn errors_say_what_to_do() -> Result<()> {
     for one in [node, other] {
         one.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     }
-    assert!(tool(node, "status")?.contains("A single failure would hurt"));
+    assert!(tool(node, "status --wait")?.contains("A single failure would hurt"));
     assert_fails(tool(node, "upgrade-check"), "has no replica");
     assert_fails(
         tool(node, &format!("failover {}", node.address())),
@@ -192,4 +197,55 @@ fn commands_plans_events_and_logs_use_the_chosen_name() -> Result<()> {
     assert_fails(nodes.ask(0, "CLUSTER FORGET gamma"), "Several nodes");
     assert_fails(tool(&nodes[0], "failover gamma --yes"), "Name one by its ID");
     Ok(())
+}
+
+/// Waits until the status fails, begins with `heading`, and gives `reason`.
+fn wait_for_outage(node: &Node, heading: &str, reason: &str) -> Result<()> {
+    wait_until(reason, || {
+        let output = tool(node, "status").err().map(|error| error.to_string());
+        Ok(output.is_some_and(|text| text.starts_with(heading) && text.contains(reason)))
+    })
+    .with_context(|| format!("{:?}", tool(node, "status")))
+}
+
+#[test]
+fn the_status_tells_a_dead_node_from_an_outage() -> Result<()> {
+    let mut nodes = named_shard()?;
+    nodes.kill(1);
+    wait_until("the status is up without the replica", || {
+        Ok(tool(&nodes[2], "status").is_ok_and(|text| text.starts_with("UP") && text.contains("down: beta")))
+    })?;
+    assert_fails(tool(&nodes[2], "status --wait 0"), "down: beta");
+    nodes.kill(0);
+    wait_for_outage(&nodes[2], "DOWN", "alpha: no answer")?;
+    assert_fails(tool(&nodes[2], "status --json"), r#""serving": false"#);
+    assert_fails(tool(&nodes[2], "upgrade-check"), "DOWN: Clients");
+    Ok(())
+}
+
+#[test]
+fn unowned_slots_and_refused_writes_are_outages() -> Result<()> {
+    let node = &Cluster::single(&[])?[0];
+    let check = |flags| {
+        holdfast(
+            &format!(
+                "healthcheck --timeout-ms 60000 --port {}{flags}",
+                node.address().port()
+            ),
+            "",
+        )
+    };
+    wait_for_outage(node, "DOWN", "16384 slots have no owner")?;
+    check("")?;
+    node.ok("CLUSTER ADDSLOTSRANGE 0 16381")?;
+    wait_for_outage(node, "DOWN", "2 slots are not assigned")?;
+    assert_fails(check(""), "not being served: 2 slots");
+    check(" --live")?;
+    node.ok("CONFIG SET cluster-require-full-coverage no")?;
+    wait_for_outage(node, "PARTLY DOWN", "on 2 of 16384 slots")?;
+    node.ok("CLUSTER ADDSLOTS 16382 16383")?;
+    assert!(tool(node, "status --wait")?.starts_with("UP"));
+    check("")?;
+    node.ok("CONFIG SET min-replicas-to-write 1")?;
+    wait_for_outage(node, "DOWN", "NOREPLICAS")
 }

@@ -22,11 +22,12 @@ pub struct ClusterTool {
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterAction {
-    /// Show the shards, the nodes, the work in progress, and which single failure would hurt.
+    /// Show whether clients are served, the nodes, and the work in progress. Exit with code 0 if they are served.
     Status {
-        /// First wait until the cluster has nothing left to do. Fail if it stays blocked for ten minutes.
-        #[arg(long)]
-        wait: bool,
+        /// First wait until clients are served, all nodes are up, and nothing is left to do. Fail after this long
+        /// without work in progress, 600 by default.
+        #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "600")]
+        wait: Option<u64>,
     },
     /// List the failures, failovers and other changes that this node has seen since its start.
     Events,

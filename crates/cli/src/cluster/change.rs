@@ -12,8 +12,6 @@ use super::{Report, Result, report};
 
 /// How long the cluster may be blocked before the tool gives up. A failover or a restart blocks it briefly.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long `status --wait` lets the cluster be blocked. New nodes may first need a machine, an image and a volume.
-pub const NEW_NODES_TIMEOUT: Duration = Duration::from_secs(600);
 /// Interval between progress lines while they do not change.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -26,6 +24,17 @@ pub struct Change {
     apply: Apply,
     /// The IDs of the nodes that are gone when the change is complete.
     leaving: Vec<String>,
+}
+
+/// The condition that ends a wait.
+#[derive(Default)]
+pub struct Goal<'a> {
+    /// The IDs of the nodes that must be gone. Without any, the cluster must have nothing left to do.
+    pub leaving: &'a [String],
+    /// True if the cluster need not reach its shape.
+    pub may_end_blocked: bool,
+    /// True if every member must answer.
+    pub needs_all_nodes: bool,
 }
 
 impl Change {
@@ -68,12 +77,12 @@ impl Change {
             (self.apply)(client)?;
             text = "Accepted. 'holdfast cluster status --wait' shows the progress.".to_owned();
             if !consent.no_wait {
-                let status = wait(
-                    client,
-                    &self.leaving,
-                    self.plan.blocked.is_some(),
-                    BLOCKED_TIMEOUT,
-                )?;
+                let goal = Goal {
+                    leaving: &self.leaving,
+                    may_end_blocked: self.plan.blocked.is_some(),
+                    needs_all_nodes: false,
+                };
+                let status = wait(client, &goal, BLOCKED_TIMEOUT)?;
                 text = format!("Done. {}", report::summary(&status));
                 json["status"] = status.json;
             }
@@ -86,37 +95,37 @@ impl Change {
     }
 }
 
-/// Prints the progress until the nodes in `leaving` are gone or, without any, until the cluster has nothing left to do.
-/// With `may_end_blocked`, the cluster need not reach its shape.
-pub fn wait(
-    client: &mut ClusterClient<'_>,
-    leaving: &[String],
-    may_end_blocked: bool,
-    blocked_timeout: Duration,
-) -> Result<Status> {
+/// Prints the progress until clients are served and the goal is reached.
+pub fn wait(client: &mut ClusterClient<'_>, goal: &Goal<'_>, blocked_timeout: Duration) -> Result<Status> {
     let start = Instant::now();
     let (mut worked_at, mut shown_at, mut shown) = (start, start, String::new());
     loop {
         let status = client.status_from_any()?;
-        let have_left = !status.nodes.iter().any(|node| leaving.contains(&node.id));
-        if have_left && !leaving.is_empty() {
+        let have_left = !status.nodes.iter().any(|node| goal.leaving.contains(&node.id));
+        let is_up = status.serving && (!goal.needs_all_nodes || status.down_nodes().is_empty());
+        if is_up && have_left && !goal.leaving.is_empty() {
             return Ok(status);
         }
-        let is_idle = have_left && status.plan.steps.is_empty() && status.leader.is_some();
+        let has_work = !have_left || !status.plan.steps.is_empty();
+        let is_idle = is_up && !has_work && status.leader.is_some();
         match status.state {
             State::Working if status.leader.is_some() => worked_at = Instant::now(),
             State::Off | State::Steady | State::Paused if is_idle => return Ok(status),
-            State::Blocked if is_idle && may_end_blocked => return Ok(status),
-            State::Paused => {
+            State::Blocked if is_idle && goal.may_end_blocked => return Ok(status),
+            State::Paused if has_work => {
                 return Err(
                     "The cluster is paused. The remaining steps start after 'holdfast cluster resume'."
                         .into(),
                 );
             }
-            State::Working | State::Off | State::Steady | State::Blocked => {}
+            State::Working | State::Off | State::Steady | State::Blocked | State::Paused => {}
         }
         if worked_at.elapsed() > blocked_timeout {
-            return Err(format!("The work is not complete. {}", report::summary(&status)));
+            return Err(format!(
+                "Gave up waiting.\n{}\n{}",
+                report::service(&status),
+                report::summary(&status)
+            ));
         }
         let line = report::progress(&status);
         if line != shown || shown_at.elapsed() >= PROGRESS_INTERVAL {

@@ -1,5 +1,8 @@
 //! Turns a status, a plan or events into text.
 
+use std::collections::BTreeSet;
+
+use holdfast_cluster_state::SLOTS;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -36,7 +39,10 @@ pub fn status(status: Status) -> Report {
             .filter(|node| !is_listed(node))
             .map(|node| row(&status, node, None)),
     );
-    let mut parts = vec![summary(&status), table(&rows)];
+    let mut parts = vec![
+        format!("{}\n{}", service(&status), summary(&status)),
+        table(&rows),
+    ];
     if !status.running.is_empty() {
         parts.push(list("In progress:", &status.running));
     }
@@ -46,7 +52,7 @@ pub fn status(status: Status) -> Report {
     Report {
         text: parts.join("\n\n"),
         json: status.json,
-        is_success: true,
+        is_success: status.serving,
     }
 }
 
@@ -60,6 +66,16 @@ pub fn events(events: &[Event]) -> Report {
         json: json!(events),
         is_success: true,
     }
+}
+
+/// Says whether clients are being served, and if not, why.
+pub fn service(status: &Status) -> String {
+    let heading = match status.unserved_slots {
+        0 => "UP: Clients are being served.".to_owned(),
+        SLOTS => "DOWN: Clients are not being served.".to_owned(),
+        slots => format!("PARTLY DOWN: Clients are not being served on {slots} of {SLOTS} slots."),
+    };
+    list(&heading, &status.outages)
 }
 
 /// Describes the cluster's size, shape, state and risks.
@@ -91,19 +107,32 @@ pub fn summary(status: &Status) -> String {
                 count(shape.replicas, "replica")
             )
         });
-    let risks = match status.risks.is_empty() {
-        true => "No single failure would stop a shard or the cluster.".into(),
-        false => list("A single failure would hurt:", &status.risks),
-    };
-    let down = match status.nodes.iter().filter(|node| !node.up).count() {
-        0 => String::new(),
-        down => format!(" ({down} down)"),
+    let down = match status.down_nodes().as_slice() {
+        [] => String::new(),
+        down => format!(" (down: {})", down.join(", ")),
     };
     let (shards, nodes) = (
         count(status.shards.len(), "shard"),
         count(status.nodes.len(), "node"),
     );
-    format!("{shards} on {nodes}{down}. {state}\nShape: {shape}.\n{risks}")
+    let mut lines = vec![
+        format!("{shards} on {nodes}{down}. {state}"),
+        format!("Shape: {shape}."),
+    ];
+    let versions = BTreeSet::from_iter(status.nodes.iter().filter_map(|node| node.version.as_deref()));
+    if versions.len() > 1 {
+        lines.push(format!(
+            "An upgrade is unfinished: the nodes run {}. Continue with 'holdfast cluster upgrade-check'.",
+            Vec::from_iter(versions).join(" and ")
+        ));
+    }
+    match (status.serving, status.risks.is_empty()) {
+        (true, true) => lines.push("No single failure would stop a shard or the cluster.".into()),
+        (true, false) => lines.push(list("A single failure would hurt:", &status.risks)),
+        (false, true) => {}
+        (false, false) => lines.push(list("Other problems:", &status.risks)),
+    }
+    lines.join("\n")
 }
 
 pub fn plan(plan: &Plan) -> String {
@@ -118,9 +147,16 @@ pub fn plan(plan: &Plan) -> String {
     lines.join("\n")
 }
 
-/// Describes the remaining work in one line.
+/// Describes the outage, or else the remaining work.
 pub fn progress(status: &Status) -> String {
+    if !status.serving {
+        return service(status);
+    }
     let Plan { steps, blocked } = &status.plan;
+    let waiting = match status.down_nodes().as_slice() {
+        [] => "Waiting".to_owned(),
+        down => format!("Waiting for {}", down.join(", ")),
+    };
     let next = steps.first().map(|step| &step.description);
     let now = status.running.first().or(next).or(blocked.as_ref());
     let data = match steps.iter().map(|step| step.bytes).sum() {
@@ -130,7 +166,7 @@ pub fn progress(status: &Status) -> String {
     format!(
         "{}{data} left. {}",
         count(steps.len(), "step"),
-        now.map_or("Waiting", String::as_str)
+        now.unwrap_or(&waiting)
     )
 }
 

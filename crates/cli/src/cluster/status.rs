@@ -11,6 +11,10 @@ pub const SHORT_ID_LEN: usize = 8;
 
 #[derive(Deserialize)]
 pub struct Status {
+    /// True if every slot takes reads and writes.
+    pub serving: bool,
+    pub unserved_slots: u16,
+    pub outages: Vec<String>,
     pub state: State,
     pub shape: Option<Shape>,
     pub paused: bool,
@@ -135,6 +139,15 @@ impl Status {
             ));
         }
         Ok(found)
+    }
+
+    /// Returns the names of the nodes that do not answer.
+    pub fn down_nodes(&self) -> Vec<&str> {
+        self.nodes
+            .iter()
+            .filter(|node| !node.up)
+            .map(|node| node.name.as_str())
+            .collect()
     }
 
     /// Iterates over a shard's primary and then its replicas.

@@ -4,7 +4,7 @@ use holdfast_cluster_state::NEWEST_FEATURE_LEVEL;
 use serde_json::json;
 
 use super::Report;
-use super::report::{count, list};
+use super::report::{count, list, service};
 use super::status::{Role, State, Status};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -48,7 +48,7 @@ pub fn check(status: &Status) -> Report {
         "raises_feature_level": raises_level,
     });
     Report {
-        text,
+        text: format!("{}\n{text}", service(status)),
         json,
         is_success: problems.is_empty(),
     }
@@ -62,8 +62,10 @@ fn problems(status: &Status) -> Vec<String> {
             status.feature_level
         ));
     }
-    if status.leader.is_none() || status.shards.is_empty() {
+    if !status.serving {
         problems.push("The cluster is not serving".into());
+    } else if status.leader.is_none() {
+        problems.push("The cluster has no leader. Start the voters that are down".into());
     }
     if status.state == State::Working || !status.running.is_empty() {
         problems.push("A change is in progress. Wait for it with 'holdfast cluster status --wait'".into());

@@ -73,7 +73,9 @@ impl Demo {
             }
             ["add-shard"] | ["add", "shard"] => self.add_shard(say).await?,
             ["undo"] | ["undo", "flushall" | "flushdb"] => self.undo(say).await?,
-            ["status"] => self.run_tool(&["cluster", "status"], say).await?,
+            ["status"] => {
+                let _is_serving = self.show_tool(&["cluster", "status"], say).await?;
+            }
             _ => say(&self.run_redis_command(&words).await?.to_string()),
         }
         Ok(Next::Continue)
@@ -193,8 +195,15 @@ impl Demo {
         Ok(())
     }
 
-    /// Runs a tool against a node that answers, and passes its output on as it appears.
     async fn run_tool(&self, arguments: &[&str], say: Say<'_>) -> Result<()> {
+        match self.show_tool(arguments, say).await? {
+            true => Ok(()),
+            false => Err("The command has failed.".into()),
+        }
+    }
+
+    /// Runs a tool against a node that answers, and passes its output on as it appears. Returns `true` for exit code 0.
+    async fn show_tool(&self, arguments: &[&str], say: Say<'_>) -> Result<bool> {
         let port = self.balancer.answering_node().await?.client.to_string();
         let arguments = [arguments, &["--port", &port]].concat();
         say(&command_line(&arguments));
@@ -220,10 +229,7 @@ impl Demo {
                 say(&line);
             }
         });
-        match status.flatten().map_err(cannot_run)?.success() {
-            true => Ok(()),
-            false => Err("The command has failed.".into()),
-        }
+        Ok(status.flatten().map_err(cannot_run)?.success())
     }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! Must not know: RESP.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_cluster_shape::{Health, Plan, Step, StepAction, next_step, risks};
 use holdfast_cluster_state::state::{Node, Observed, Voting};
-use holdfast_cluster_state::{NodeGroupId, NodeId};
+use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS};
 use holdfast_engine::routing::endpoint;
 use serde_json::{Value, json};
 
@@ -82,16 +83,13 @@ impl Survey {
         } else {
             "off"
         };
-        let outages = state.nodes.values().filter_map(|node| {
-            let reason = self.reports.get(&node.id)?.outage.as_ref()?;
-            Some(format!(
-                "The primary {} already refuses requests: {reason}",
-                node.name()
-            ))
-        });
+        let (unserved_slots, outages) = self.outages();
         let mut shards = Vec::from_iter(state.first_slots());
         shards.sort_by_key(|(_, first_slot)| *first_slot);
         json!({
+            "serving": unserved_slots == 0,
+            "unserved_slots": unserved_slots,
+            "outages": outages,
             "state": summary,
             "shape": intent.shape.map(|shape| json!({
                 "replicas": shape.replicas,
@@ -104,10 +102,37 @@ impl Survey {
             "blocked": trouble.as_ref().or(plan.blocked.as_ref()),
             "running": running,
             "steps": steps(&plan),
-            "risks": Value::from_iter(outages.chain(risks(state, &self.facts))),
+            "risks": risks(state, &self.facts),
             "shards": Value::from_iter(shards.iter().map(|(id, _)| self.shard(*id))),
             "nodes": Value::from_iter(state.nodes.values().map(|node| self.node(node, by_tls))),
         })
+    }
+
+    /// Returns the number of slots for which requests fail, and one sentence for each reason.
+    fn outages(&self) -> (usize, Vec<String>) {
+        let state = &self.view.state;
+        let mut unserved = usize::from(SLOTS) - state.assigned();
+        let mut outages = Vec::from_iter((unserved > 0).then(|| format!("{unserved} slots have no owner")));
+        let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+        for (group, slots) in state.slots_by_node_group() {
+            let primary = state.node_groups[&group].primary;
+            let reason = match self.reports.get(&primary) {
+                Some(report) => report.outage.as_deref(),
+                None => Some("no answer, and no replica has taken over"),
+            };
+            if let Some(reason) = reason
+                && !slots.is_empty()
+            {
+                unserved += slots.len();
+                by_reason.entry(reason).or_default().push(state.name_of(primary));
+            }
+        }
+        outages.extend(
+            by_reason
+                .iter()
+                .map(|(reason, names)| format!("{}: {reason}", names.join(", "))),
+        );
+        (unserved, outages)
     }
 
     /// Describes the migrations and syncs between live nodes.
