@@ -116,7 +116,8 @@ fn perform(tool: &ClusterTool) -> Result<Report> {
             consent,
             ..
         } => (drain(client, &status, nodes, *ignore_missing)?, consent),
-        ClusterAction::Failover { node, consent } => (fail_over(&status, node)?, consent),
+        ClusterAction::Failover { node, consent } => (give_role(&status, node, Role::Replica)?, consent),
+        ClusterAction::Promote { node, consent } => (give_role(&status, node, Role::Primary)?, consent),
         ClusterAction::Add { addresses, consent } => (join::add(client, &status, addresses)?, consent),
         ClusterAction::Replace { old, new, consent } => (join::replace(client, &status, old, new)?, consent),
     };
@@ -155,11 +156,7 @@ fn drain(
         }
     }
     if nodes.is_empty() {
-        return Ok(Change::new(
-            "These nodes have left already",
-            Plan::default(),
-            |_| Ok(()),
-        ));
+        return Ok(Change::needless("These nodes have left already"));
     }
     let names: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
     let mut words = vec!["DRAIN"];
@@ -167,13 +164,24 @@ fn drain(
     Ok(Change::planned(client, &format!("Drain {}", names.join(", ")), &words)?.removing(&nodes))
 }
 
-fn fail_over(status: &Status, name: &str) -> Result<Change> {
+/// Plans the failover that gives a node this role.
+fn give_role(status: &Status, name: &str, role: Role) -> Result<Change> {
     let node = status.find(name)?;
     let shard = status
         .shards
         .iter()
         .find(|shard| node.shard.as_ref() == Some(&shard.id));
     let shard = shard.ok_or_else(|| format!("{} has no data. Name a primary or a replica.", node.name))?;
+    if node.role == role {
+        let title = match role == Role::Primary {
+            true => format!("{} is the primary already", node.name),
+            false => format!(
+                "{0} is a replica already. 'holdfast cluster promote {0}' makes it the primary",
+                node.name
+            ),
+        };
+        return Ok(Change::needless(&title));
+    }
     let replica = status
         .members(shard)
         .filter(|other| other.role == Role::Replica && other.up && other.in_sync && !other.draining)

@@ -249,3 +249,19 @@ fn unowned_slots_and_refused_writes_are_outages() -> Result<()> {
     node.ok("CONFIG SET min-replicas-to-write 1")?;
     wait_for_outage(node, "DOWN", "NOREPLICAS")
 }
+
+#[test]
+fn a_repeated_failover_or_promotion_changes_nothing() -> Result<()> {
+    let nodes = named_shard()?;
+    for (verb, role) in [("failover", "role:slave"), ("promote", "role:master")] {
+        for is_first in [true, false] {
+            assert_eq!(
+                json(&nodes[0], &format!("{verb} alpha --yes"))?["applied"],
+                is_first
+            );
+            tool(&nodes[0], "status --wait")?;
+            assert!(nodes.ask(0, "INFO replication")?.contains(role));
+        }
+    }
+    Ok(())
+}

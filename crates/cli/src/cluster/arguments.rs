@@ -63,10 +63,18 @@ pub enum ClusterAction {
     },
     /// Move slots until the shards hold similar amounts of data.
     Rebalance(Consent),
-    /// Swap the roles of a primary and its replica, without losing a write.
+    /// Make a primary hand its role to a replica, without losing a write.
     #[command(after_help = NODE_NAMES)]
     Failover {
-        /// The primary to demote, or the replica to promote.
+        /// The primary to demote. Nothing happens if it is a replica.
+        node: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Make a replica the primary of its shard, without losing a write.
+    #[command(after_help = NODE_NAMES)]
+    Promote {
+        /// The replica. Nothing happens if it is the primary.
         node: String,
         #[command(flatten)]
         consent: Consent,

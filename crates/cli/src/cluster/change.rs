@@ -21,7 +21,8 @@ type Apply = Box<dyn FnOnce(&mut ClusterClient<'_>) -> Result<()>>;
 pub struct Change {
     title: String,
     plan: Plan,
-    apply: Apply,
+    /// `None` if the cluster is as requested already.
+    apply: Option<Apply>,
     /// The IDs of the nodes that are gone when the change is complete.
     leaving: Vec<String>,
 }
@@ -46,7 +47,17 @@ impl Change {
         Self {
             title: title.to_owned(),
             plan,
-            apply: Box::new(apply),
+            apply: Some(Box::new(apply)),
+            leaving: Vec::new(),
+        }
+    }
+
+    /// Creates a change that has nothing to do. `title` says why.
+    pub fn needless(title: &str) -> Self {
+        Self {
+            title: title.to_owned(),
+            plan: Plan::default(),
+            apply: None,
             leaving: Vec::new(),
         }
     }
@@ -68,13 +79,15 @@ impl Change {
 
     pub fn run(self, client: &mut ClusterClient<'_>, consent: &Consent) -> Result<Report> {
         let mut text = format!("{}.\n{}", self.title, report::plan(&self.plan));
-        let mut json = json!({ "plan": self.plan, "applied": !consent.dry_run });
-        if !consent.dry_run {
+        let mut json = json!({ "plan": self.plan, "applied": !consent.dry_run && self.apply.is_some() });
+        if let Some(apply) = self.apply
+            && !consent.dry_run
+        {
             say(&format!("{text}\n"));
             if !consent.yes {
                 confirm()?;
             }
-            (self.apply)(client)?;
+            apply(client)?;
             text = "Accepted. 'holdfast cluster status --wait' shows the progress.".to_owned();
             if !consent.no_wait {
                 let goal = Goal {
