@@ -42,16 +42,33 @@ impl From<std::io::Error> for BackupError {
 
 impl From<ClientError> for BackupError {
     fn from(error: ClientError) -> Self {
-        match error {
-            ClientError::Resolve(_)
-            | ClientError::Connect(_)
-            | ClientError::Tls(_)
-            | ClientError::Io(_)
-            | ClientError::Closed
-            | ClientError::Timeout => transient(error),
-            ClientError::TooLarge | ClientError::Invalid(_) | ClientError::Refused(_) => failed(error),
-        }
+        let advice = match error {
+            ClientError::Resolve(_) | ClientError::Connect(_) => {
+                "Check --host and --port, and that the server runs"
+            }
+            ClientError::Tls(_) => "Check that this is a TLS port, and check --cacert and --sni",
+            ClientError::Io(_) | ClientError::Closed => {
+                "If the server still runs, it may need --tls, or --cert and --key"
+            }
+            ClientError::Timeout => "Check the server, or raise --timeout",
+            ClientError::Invalid(_) => {
+                return failed(format!("{error}. Check --port, and whether it needs --tls"));
+            }
+            ClientError::TooLarge => return failed(error),
+            ClientError::Refused(reply) => return refused(&reply),
+        };
+        transient(format!("{error}. {advice}"))
     }
+}
+
+/// Turns a server's error reply into the error of a tool.
+pub fn refused(reply: &str) -> BackupError {
+    if reply.starts_with("NOAUTH") || reply.starts_with("WRONGPASS") {
+        return failed(format!(
+            "{reply} Use --password-file, or set REDISCLI_AUTH, with the password of --user."
+        ));
+    }
+    failed(reply)
 }
 
 pub fn failed(reason: impl Display) -> BackupError {

@@ -11,7 +11,7 @@ use holdfast_base_threads::control::block_on;
 use holdfast_engine::admission::slots::LATE as LEASE_EXPIRED;
 use holdfast_resp::{RespValue, encode_command};
 
-use crate::error::{BackupError, Result, failed};
+use crate::error::{BackupError, Result, refused};
 
 pub const MAX_REPLY_BYTES: usize = 64 << 20;
 const PIPELINE_COMMANDS: usize = 1000;
@@ -111,7 +111,7 @@ impl ServerLink {
             };
             let is_temporary = text.starts_with(b"CLUSTERDOWN") || text == LEASE_EXPIRED.as_bytes();
             if !is_temporary || start.elapsed() > CLUSTER_DOWN_TIMEOUT {
-                return Err(failed(String::from_utf8_lossy(&text)).about(&self.address));
+                return Err(refused(&String::from_utf8_lossy(&text)).about(&self.address));
             }
             std::thread::sleep(CLUSTER_DOWN_PAUSE);
         }

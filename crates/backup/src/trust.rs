@@ -12,7 +12,9 @@ pub fn certificates(file: Option<&Path>) -> Result<Vec<CertificateDer<'static>>>
     let found = match file {
         Some(file) => CertificateDer::pem_file_iter(file)
             .and_then(Iterator::collect)
-            .map_err(|error| failed(error).about(file.display()))?,
+            .map_err(|error| {
+                failed(format!("{error}. Specify a PEM file with certificates")).about(file.display())
+            })?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     if found.is_empty() {

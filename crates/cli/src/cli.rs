@@ -130,12 +130,13 @@ pub struct ForkCluster {
 
 /// The arguments of the `healthcheck` subcommand.
 #[derive(Debug, Parser)]
+#[command(disable_help_flag = true)] // -h is the host, as in redis-cli
 pub struct Healthcheck {
     /// The server's host. Defaults to 127.0.0.1.
-    #[arg(long)]
+    #[arg(long, short)]
     pub host: Option<String>,
     /// The server's client port. Defaults to 6379.
-    #[arg(long)]
+    #[arg(long, short)]
     pub port: Option<u16>,
     /// Connect to this Unix socket.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["host", "port", "tls"])]
@@ -155,6 +156,9 @@ pub struct Healthcheck {
     /// Reply timeout, in milliseconds.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub timeout_ms: u64,
+    /// Print help.
+    #[arg(long, action = clap::ArgAction::Help)]
+    help: Option<bool>,
 }
 
 #[cfg(test)]

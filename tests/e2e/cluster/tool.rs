@@ -265,3 +265,30 @@ fn a_repeated_failover_or_promotion_changes_nothing() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn all_tools_take_the_flags_of_redis_cli_and_explain_a_bad_connection() -> Result<()> {
+    let node = &Cluster::single(&[])?[0];
+    node.ok("CONFIG SET requirepass secret")?;
+    let at = format!("-h {} -p {}", node.address().ip(), node.address().port());
+    for command in ["cluster events", "backup status"] {
+        let run = |flags: &str| holdfast(&format!("{command} {flags}"), "");
+        assert!(run(&format!("{at} -a secret"))?.contains("This node has started"));
+        assert_fails(run(&at), "Use --password-file");
+        assert_fails(run(&format!("{at} -a wrong")), "Use --password-file");
+        assert_fails(run("-h 127.0.0.1 -p 1"), "Check --host and --port");
+        assert_fails(run("--tls --cacert /missing"), "Specify a PEM file");
+    }
+    assert!(holdfast(&format!("healthcheck {at} --timeout-ms 60000"), "")?.starts_with("-NOAUTH"));
+    for command in [
+        "cluster",
+        "cluster drain",
+        "backup start",
+        "restore",
+        "healthcheck",
+    ] {
+        assert!(holdfast(&format!("{command} --help"), "")?.contains("-h, --host"));
+        assert_fails(holdfast(&format!("{command} -h"), ""), "--help");
+    }
+    Ok(())
+}

@@ -20,12 +20,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The options with which a tool connects to servers.
 #[derive(Clone, Debug, clap::Args)]
+#[command(disable_help_flag = true)] // -h is the host, as in redis-cli
 pub struct RestoreConnection {
     /// The host of the server, or of any node of the cluster.
-    #[arg(long, default_value = "127.0.0.1")]
+    #[arg(long, short, default_value = "127.0.0.1")]
     pub host: String,
     /// The client port.
-    #[arg(long, default_value_t = 6379)]
+    #[arg(long, short, default_value_t = 6379)]
     pub port: u16,
     /// The ACL user.
     #[arg(long, default_value = "default")]
@@ -34,6 +35,15 @@ pub struct RestoreConnection {
     /// 127.0.0.1, in HOLDFAST_PASSWORD_FILE or HOLDFAST_PASSWORD.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// The password. Other users of this machine can see it, so prefer --password-file.
+    #[arg(
+        long,
+        short = 'a',
+        value_name = "PASSWORD",
+        conflicts_with = "password_file",
+        allow_hyphen_values = true
+    )]
+    pass: Option<String>,
     /// Connect with TLS.
     #[arg(long)]
     tls: bool,
@@ -55,6 +65,9 @@ pub struct RestoreConnection {
     /// The time to wait for a reply, including the reply to SAVE, and for the replicas.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
     pub timeout: u32,
+    /// Print help.
+    #[arg(long, action = clap::ArgAction::Help)]
+    help: Option<bool>,
 }
 
 impl RestoreConnection {
@@ -94,6 +107,9 @@ impl RestoreConnection {
     }
 
     fn password(&self) -> Result<String> {
+        if let Some(password) = &self.pass {
+            return Ok(password.clone());
+        }
         let read = |file: &PathBuf| {
             std::fs::read_to_string(file).map_err(|error| failed(error).about(file.display()))
         };
@@ -122,7 +138,9 @@ impl RestoreConnection {
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());
         };
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|error| failed(error).about(key.display()))?;
+        let key = PrivateKeyDer::from_pem_file(key).map_err(|error| {
+            failed(format!("{error}. --key needs a PEM file with a private key")).about(key.display())
+        })?;
         // `with_client_auth_cert` would reject the version 1 certificates that openssl makes by default.
         let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).map_err(failed)?;
         let identity = SingleCertAndKey::from(CertifiedKey::new(trust::certificates(Some(cert))?, key));

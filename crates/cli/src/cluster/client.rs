@@ -114,8 +114,8 @@ fn unreadable(error: serde_json::Error) -> String {
 
 /// Adds advice to the errors of a wrong connection, and removes the address and the code from a refusal.
 fn explain(error: String) -> String {
-    if error.contains("NOAUTH") {
-        format!("{error} Use --password-file, or set REDISCLI_AUTH.")
+    if error.contains("unknown subcommand") {
+        format!("{error} This tool needs a Holdfast node of its own version.")
     } else if error.contains("cluster support disabled") {
         format!("{error}. Name a node with 'cluster-enabled yes', and not its standalone port.")
     } else if let Some((_, reason)) = error.split_once(": ERR ") {
