@@ -62,8 +62,10 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// What is still wrong after those steps, and what the operator can do.
     pub blocked: Option<String>,
-    /// The intent after those steps.
-    pub unfinished: Intent,
+    /// The ways in which a request lowers the protection or the capacity of the cluster.
+    pub warnings: Vec<String>,
+    /// The state after the steps.
+    pub(crate) outcome: ClusterState,
 }
 
 /// Returns the step to perform now, or `None` if there is nothing to do or the cluster has to wait.
@@ -266,7 +268,8 @@ impl Plan {
         Self {
             steps,
             blocked: Situation::new(&state, &facts).obstacle(),
-            unfinished: state.intent,
+            warnings: Vec::new(),
+            outcome: state,
         }
     }
 }

@@ -10,6 +10,8 @@ use crate::{Facts, Health, Plan};
 
 /// Without a shape, a drain leaves a shard this many copies, if it had that many.
 const MIN_COPIES: usize = 2;
+/// Number of nodes from which a majority survives the loss of one.
+const NODES_FOR_FAILOVER: usize = 3;
 
 /// A request to change the cluster.
 #[derive(Clone, Debug)]
@@ -57,8 +59,12 @@ impl ShapeRequest {
         }
         let mut after = state.clone();
         after.intent = self.intent(&Situation::new(state, facts))?;
-        let plan = Plan::new(&after, facts);
-        let left = &plan.unfinished;
+        let mut plan = Plan::new(&after, facts);
+        plan.warnings = warnings(state, &plan.outcome);
+        if let Self::Drain(nodes, DepartureCause::Drain) = self {
+            check_shrinking(&Situation::new(&after, facts), nodes, &plan)?;
+        }
+        let left = &plan.outcome.intent;
         let (fails, goal) = match self {
             Self::Drain(nodes, _) => (nodes.iter().any(|node| left.is_draining(*node)), "drain"),
             Self::Replace(old, _) => (left.is_draining(*old), "replace the node"),
@@ -160,6 +166,74 @@ impl ShapeRequest {
     }
 }
 
+/// Describes what the cluster loses on its way from `before` to `after`.
+fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let shards = after.first_slots();
+    let fewer_replicas = match after.intent.shape {
+        Some(new) => (new.replicas < present_shape(before).replicas).then_some(new.replicas),
+        None => shards
+            .keys()
+            .filter_map(|id| {
+                let left = after.node_groups[id].replicas.len();
+                (left < before.node_groups.get(id)?.replicas.len()).then_some(left)
+            })
+            .min(),
+    };
+    warnings.extend(fewer_replicas.map(|replicas| {
+        match replicas {
+            0 => "No replica remains. A failed node then stops its shard, and a lost disk loses its data"
+                .to_owned(),
+            _ => format!(
+                "A shard is left with {} copies of its data, so it survives fewer failures",
+                replicas + 1
+            ),
+        }
+    }));
+    let shards_before = before.first_slots().len();
+    if shards.len() < shards_before {
+        warnings.push(format!(
+            "The number of shards falls from {shards_before} to {}",
+            shards.len()
+        ));
+    }
+    if after.nodes.len() < before.nodes.len().min(NODES_FOR_FAILOVER) {
+        warnings.push("With fewer than three nodes, the cluster cannot fail over automatically".to_owned());
+    }
+    if before.intent.shape.is_some() && after.intent.shape.is_none() {
+        warnings.push("The cluster no longer replaces dead nodes".to_owned());
+    }
+    warnings
+}
+
+/// Refuses to remove a shard for fewer running nodes than a shard has. The operator of such a drain wants to empty a
+/// machine, not to shrink the cluster.
+fn check_shrinking(now: &Situation<'_>, nodes: &[NodeId], plan: &Plan) -> Result<(), String> {
+    let Some(shape) = now.intent.shape else {
+        return Ok(());
+    };
+    let kept = now
+        .state
+        .first_slots()
+        .len()
+        .min(shape.max_shards.unwrap_or(usize::MAX));
+    let leaving = now
+        .state
+        .nodes
+        .values()
+        .filter(|node| now.intent.is_draining(node.id) || now.is_lost(node));
+    if plan.outcome.first_slots().len() < kept
+        && leaving.count() <= shape.replicas
+        && nodes.iter().all(|id| now.facts.of(*id).health > Health::Down)
+    {
+        return Err(format!(
+            "Cannot drain: no spare can take over. Add an empty node, or drain {} nodes together to remove a shard",
+            shape.replicas + 1
+        ));
+    }
+    Ok(())
+}
+
 fn check_successor(now: &Situation<'_>, old: NodeId, new: NodeId) -> Result<(), String> {
     let (old, new) = (&now.state.nodes[&old], &now.state.nodes[&new]);
     let Some(shard) = now.active.iter().find(|shard| shard.group.id == old.node_group) else {
@@ -198,16 +272,7 @@ impl ShapeChange {
     /// # Errors
     /// Returns a message if the values contradict each other.
     pub fn applied_to(&self, state: &ClusterState) -> Result<Shape, String> {
-        let shards = state.first_slots();
-        let old = state.intent.shape.unwrap_or(Shape {
-            replicas: shards
-                .keys()
-                .map(|id| state.node_groups[id].replicas.len())
-                .max()
-                .unwrap_or(0),
-            min_shards: shards.len(),
-            max_shards: Some(shards.len()),
-        });
+        let old = present_shape(state);
         let max_shards = self.shards.unwrap_or(old.max_shards);
         if max_shards.is_some() && self.min_shards.is_some() {
             return Err("MIN-SHARDS needs SHARDS auto".to_owned());
@@ -218,4 +283,18 @@ impl ShapeChange {
             max_shards,
         })
     }
+}
+
+/// Returns the stated shape, or else the one that the cluster has.
+fn present_shape(state: &ClusterState) -> Shape {
+    let shards = state.first_slots();
+    state.intent.shape.unwrap_or(Shape {
+        replicas: shards
+            .keys()
+            .map(|id| state.node_groups[id].replicas.len())
+            .max()
+            .unwrap_or(0),
+        min_shards: shards.len(),
+        max_shards: Some(shards.len()),
+    })
 }

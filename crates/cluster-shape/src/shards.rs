@@ -127,14 +127,9 @@ impl Situation<'_> {
                     .any(|migration| migration.from == node.node_group);
                 let is_busy =
                     self.facts.of(node.id).is_cleaning_up || had_slots && self.health(node) == Health::Down;
-                let warning = if self.state.nodes.len() == 3 {
-                    ". The two remaining nodes cannot fail over automatically"
-                } else {
-                    ""
-                };
                 return (!is_busy).then(|| Step {
                     kind: "forget",
-                    description: format!("Remove {name} from the cluster{warning}"),
+                    description: format!("Remove {name} from the cluster"),
                     action: StepAction::Forget(node.id),
                 });
             }

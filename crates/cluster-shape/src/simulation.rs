@@ -272,3 +272,17 @@ fn queues_that_come_and_go_move_no_slots() {
     }
     assert_eq!(world.count("move-slots"), 0);
 }
+
+#[test]
+fn draining_one_node_removes_a_shard_only_if_the_node_is_dead() {
+    let mut world = World::new(1, 3, 2);
+    world.join(0);
+    world.join(1);
+    world.settle();
+    assert!(world.request(drain([2])).unwrap_err().contains("no spare"));
+    world.down.insert(node(2));
+    world.settle();
+    world.request(drain([2])).unwrap();
+    world.settle();
+    world.assert_shape(3);
+}

@@ -292,3 +292,20 @@ fn all_tools_take_the_flags_of_redis_cli_and_explain_a_bad_connection() -> Resul
     }
     Ok(())
 }
+
+#[test]
+fn a_change_that_lowers_protection_warns_before_it_asks() -> Result<()> {
+    let nodes = named_shard()?;
+    assert_eq!(
+        json(&nodes[0], "shape --replicas 1 --yes")?["plan"]["warnings"],
+        serde_json::json!([])
+    );
+    for (change, warning) in [
+        ("shape --replicas 0", "loses its data"),
+        ("shape --off", "no longer replaces dead nodes"),
+        ("drain gamma", "cannot fail over automatically"),
+    ] {
+        assert_fails(tool(&nodes[0], change), &format!("{warning}.\nContinue?"));
+    }
+    Ok(())
+}

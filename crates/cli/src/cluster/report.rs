@@ -144,6 +144,7 @@ pub fn plan(plan: &Plan) -> String {
         lines.push("Nothing moves now.".into());
     }
     lines.extend(plan.blocked.as_deref().map(describe_block));
+    lines.extend(plan.warnings.iter().map(|text| format!("WARNING: {text}.")));
     lines.join("\n")
 }
 
@@ -152,7 +153,7 @@ pub fn progress(status: &Status) -> String {
     if !status.serving {
         return service(status);
     }
-    let Plan { steps, blocked } = &status.plan;
+    let Plan { steps, blocked, .. } = &status.plan;
     let waiting = match status.down_nodes().as_slice() {
         [] => "Waiting".to_owned(),
         down => format!("Waiting for {}", down.join(", ")),

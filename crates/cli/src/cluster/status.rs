@@ -55,6 +55,9 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// What is still missing after the steps.
     pub blocked: Option<String>,
+    /// The ways in which a change lowers protection. A status has none.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -167,7 +170,7 @@ impl Plan {
         };
         Self {
             steps: steps.into_iter().map(step).collect(),
-            blocked: None,
+            ..Self::default()
         }
     }
 }

@@ -20,7 +20,7 @@ const MAX_SURVEYS: usize = 3;
 
 /// Returns the reply to an accepted request.
 pub fn plan_json(plan: &Plan) -> String {
-    json!({ "steps": steps(plan), "blocked": plan.blocked }).to_string()
+    json!({ "steps": steps(plan), "blocked": plan.blocked, "warnings": plan.warnings }).to_string()
 }
 
 /// Returns the reply to CLUSTER STATUS. With `by_tls`, the addresses of the nodes have their TLS ports.
