@@ -1,6 +1,6 @@
 // The nodes of a cluster, and how to ask them.
 
-import { here, session, Target } from './api.js';
+import { here, may, session, Target } from './api.js';
 import { h } from './dom.js';
 import { lines } from './replies.js';
 import { select, swatch, tag } from './widgets.js';
@@ -9,6 +9,20 @@ export const SLOTS = 16384;
 const COLORS = 8;
 // The choice is kept while other views are open.
 let chosenId;
+// CLUSTER NODES has no names, so they come from CLUSTER STATUS.
+const names = new Map();
+// That command waits for a node that hangs, but a view must not.
+const NAMES_TIMEOUT_MS = 2000;
+
+const noteNames = (report) => report.nodes.forEach((node) => names.set(node.id, node.name));
+
+async function nameNodes(nodes) {
+  if (nodes.some((node) => !names.has(node.id)) && may('cluster|status')) {
+    const loaded = here.call('CLUSTER', 'STATUS').then(JSON.parse).then(noteNames).catch(() => {});
+    await Promise.race([loaded, new Promise((resolve) => setTimeout(resolve, NAMES_TIMEOUT_MS))]);
+  }
+  return nodes.map((node) => ({ ...node, name: names.get(node.id) ?? node.address }));
+}
 
 export const parseRanges = (words) => words.filter((word) => /^\d/.test(word)).map(parseRange);
 
@@ -35,13 +49,14 @@ function parseNode(line) {
 
 /** Returns the members as the node of `target` sees them. */
 export async function listNodes(target) {
-  return lines(await target.call('CLUSTER', 'NODES')).map(parseNode).filter((node) => !node.flags.includes('handshake'));
+  const nodes = lines(await target.call('CLUSTER', 'NODES')).map(parseNode);
+  return nameNodes(nodes.filter((node) => !node.flags.includes('handshake')));
 }
 
-/** Updates and returns `session.nodes`, which is ordered by address. Each primary has a color. */
+/** Updates and returns `session.nodes`, which is ordered by name. Each primary has a color. */
 export async function loadNodes() {
   const nodes = await listNodes(here);
-  nodes.sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  nodes.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
   nodes.filter((node) => !node.replica).forEach((node, index) => (node.color = `color-${index % COLORS}`));
   session.nodes = nodes;
   return nodes;
@@ -71,7 +86,7 @@ export function askAll(nodes, ask) {
 
 /** Names the nodes that did not answer `askAll`. Returns an empty string if all did. */
 export const describeMissing = (answers) =>
-  answers.filter(({ error }) => error).map(({ node, error }) => `${node.address} is left out. ${error}`).join(' ');
+  answers.filter(({ error }) => error).map(({ node, error }) => `${node.name} is left out. ${error}`).join(' ');
 
 /** Returns the node with this id, or else the last chosen one, or else this node. Returns nothing without other nodes. */
 export function chosenNode(id) {
@@ -80,9 +95,9 @@ export function chosenNode(id) {
   return session.nodes.find((node) => node.id === chosenId) ?? session.nodes.find((node) => node.self);
 }
 
-export function nodeLabel({ address, flags, replica }) {
+export function nodeLabel({ name, flags, replica }) {
   const role = replica ? 'replica' : 'primary';
-  return `${address} · ${flags.includes('fail') ? 'failed' : role}`;
+  return `${name} · ${flags.includes('fail') ? 'failed' : role}`;
 }
 
 /** Creates the list that opens a view for another node. */
@@ -91,10 +106,10 @@ export function nodePicker(chosen, viewId) {
   return select('Node', options, chosen.id, (id) => (location.hash = `${viewId}?node=${id}`));
 }
 
-/** Shows a node's address in a table. A node of a cluster links to its overview. */
+/** Shows a node's name in a table. A node of a cluster links to its overview. */
 export function nodeName(node) {
   const mark = node.replica ? h('span.branch') : swatch(node.color ?? 'color-0');
-  const address = h('code', node.address);
-  const link = node.id && h('a', { href: `#overview?node=${node.id}`, 'data-focus': node.id }, address);
-  return h('span.node-name', mark, link ?? address, node.self && tag('this node'));
+  const name = h('code', { title: node.address }, node.name ?? node.address);
+  const link = node.id && h('a', { href: `#overview?node=${node.id}`, 'data-focus': node.id }, name);
+  return h('span.node-name', mark, link ?? name, node.self && tag('this node'));
 }

@@ -58,15 +58,15 @@ export function shapeCard(report, page) {
 }
 
 /** Returns the buttons for one node. */
-export function nodeButtons({ id, address }, report, page) {
+export function nodeButtons({ id, name }, report, page) {
   const node = report?.nodes.find((one) => one.id === id);
   if (!node || node.draining) return [];
   const action = actionsOf(page, id);
   const note = 'It hands over its data and its vote, and leaves the cluster.';
   return [
-    node.role === 'replica' && node.up && node.in_sync && action('failover', 'Promote', () => promote(id, address)),
-    node.shard && spares(report).length > 0 && action('replace', 'Replace', () => replace(id, address)),
-    action('drain', 'Drain', () => change('Drain this node?', 'Drain', ['DRAIN', id], { subject: address, note }), 'danger'),
+    node.role === 'replica' && node.up && node.in_sync && action('failover', 'Promote', () => promote(id, name)),
+    node.shard && spares(report).length > 0 && action('replace', 'Replace', () => replace(id, name)),
+    action('drain', 'Drain', () => change('Drain this node?', 'Drain', ['DRAIN', id], { subject: name, note }), 'danger'),
   ];
 }
 
@@ -79,9 +79,10 @@ const spares = (report) => report.nodes.filter((node) => node.role === 'spare' &
 const describeShape = (shape) =>
   `${shape.max_shards ? '' : 'At least '}${plural(shape.min_shards, 'shard')} with ${plural(shape.replicas, 'replica')} each`;
 
-function planDetails({ steps, blocked }) {
+function planDetails({ steps, blocked, warnings = [] }) {
   const list = steps.length > 0 && h('ol.steps', steps.map((step) => h('li', step.description)));
-  return [list, blocked && h('p.notice.warn', `Still open: ${blocked}.`)].filter(Boolean);
+  const alerts = warnings.map((text) => h('p.notice.bad', `${text}.`));
+  return [...alerts, list, blocked && h('p.notice.warn', `Still open: ${blocked}.`)].filter(Boolean);
 }
 
 /** Shows the plan of a subcommand, and runs it if the user accepts. */
@@ -136,7 +137,7 @@ function addNode() {
 }
 
 async function replace(id, subject) {
-  const options = spares(await loadReport()).map((node) => [node.id, [node.address, node.zone].filter(Boolean).join(' · ')]);
+  const options = spares(await loadReport()).map((node) => [node.id, [node.name, node.zone].filter(Boolean).join(' · ')]);
   const values = await askValues({ title: 'Replace a node', subject, fields: [{ label: 'Spare', options }] });
   if (values) await change('Replace this node?', 'Replace', ['REPLACE', id, ...values], { subject });
 }

@@ -142,3 +142,15 @@ def test_a_transaction_in_doubt(console, cluster):
     console.answer("Commit")
     console.shows("No open transactions")
     assert (second("GET", "c"), third("GET", held)) == (b"2", b"3")
+
+
+def test_a_plan_uses_the_names_of_the_nodes_and_warns(console, cluster):
+    first, _, spare = (cluster.add() for _ in range(3))
+    spare("CONFIG", "SET", "cluster-announce-human-nodename", "gamma")
+    cluster.form(shards=1)
+    common.wait_until("the name is known", lambda: b"gamma" in first("CLUSTER", "STATUS"))
+    console.open(first, "topology")
+    console.click_in_row("gamma", "Drain")
+    console.shows("Remove gamma from the cluster", "dialog .steps")
+    console.shows("cannot fail over automatically", "dialog")
+    expect(console.page.locator("dialog")).not_to_contain_text(spare.address)
