@@ -30,7 +30,7 @@ const COLUMNS = [
 const JOB_COLUMNS = [
   { title: 'Job', cell: (job) => (job.operation === 'verify' ? 'Verification' : 'Backup') },
   { title: 'Name', kind: 'minor', cell: (job) => h('code', job.name) },
-  { title: 'Node', kind: 'detail', cell: (job) => h('code', job.node.address) },
+  { title: 'Node', kind: 'detail', cell: (job) => h('code', job.node.name) },
   { title: 'State', kind: 'wrap', cell: jobState },
 ];
 
@@ -51,7 +51,7 @@ function open(page) {
   const list = table([...COLUMNS, buttonColumn(({ name }) =>
     may('hf.backup|verify') && action('Verify', () => verify(name), { id: name }))], { whenEmpty: empty('No backups yet') });
   const jobs = table([...JOB_COLUMNS, buttonColumn((job) => job.state === 'running' && may('hf.backup|abort')
-    && action('Stop', () => abort(job), { kind: 'danger', id: job.node.address }))]);
+    && action('Stop', () => abort(job), { kind: 'danger', id: job.node.name }))]);
   const jobsCard = card('Latest jobs', jobs.element);
   const [problem, controls] = [h('p.notice.warn', { hidden: true }), h('div.actions')];
   const start = may('hf.backup|start') && action('Back up now', () => here.call('HF.BACKUP', 'START'), { kind: 'primary' });
@@ -64,7 +64,7 @@ function open(page) {
 
   page.poll(2000, async () => {
     // Only the node that started a job reports it.
-    const nodes = session.nodes.length > 0 ? session.nodes : [{ address: location.hostname, flags: [], target: here }];
+    const nodes = session.nodes.length > 0 ? session.nodes : [{ name: location.hostname, flags: [], target: here }];
     const answers = await askAll(nodes, async (target) => ({ job: toObject(await target.call('HF.BACKUP', 'STATUS')) }));
     const rows = answers.filter(({ job }) => job?.operation).map(({ node, job }) => ({ ...job, node }));
     jobs.update(rows);

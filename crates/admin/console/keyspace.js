@@ -58,12 +58,12 @@ export function callerFor(key, db = session.db) {
 /** One pass of SCAN over the selected database. It asks the primaries in turn, so that a partial scan covers all shards. */
 export class KeyScan {
   db = session.db;
-  /** The addresses of the failed primaries, whose keys are left out. */
-  missed = owners().filter((node) => node.flags.includes('fail')).map((node) => node.address);
+  /** The names of the failed primaries, whose keys are left out. */
+  missed = owners().filter((node) => node.flags.includes('fail')).map((node) => node.name);
   #parts;
 
   constructor() {
-    const running = owners().filter((node) => !this.missed.includes(node.address)).map((node) => node.target);
+    const running = owners().filter((node) => !this.missed.includes(node.name)).map((node) => node.target);
     this.#parts = (running.length > 0 ? running : [anyPrimary()]).map((target) => ({ target, cursor: '0' }));
   }
 

@@ -18,7 +18,7 @@ export const memory = {
 
 function open(page) {
   const stats = h('div.stats');
-  page.show(page.node && h('h2', `Node ${page.node.address}`), stats,
+  page.show(page.node && h('h2', `Node ${page.node.name}`), stats,
     may('scan', 'type', 'memory|usage') && [page.node && h('h2', 'Whole cluster'), analysis(page)]);
   page.poll(5000, async () => {
     const fields = await page.target.info('memory', 'tier');

@@ -52,7 +52,7 @@ function open(page) {
   let samples = [];
   let period;
   const draw = () => charts.forEach((chart) => chart.update(samples, period.value * 1000));
-  page.show(alerts, cluster?.element, cluster && h('h2', `Node ${page.node.address}`), stats,
+  page.show(alerts, cluster?.element, cluster && h('h2', `Node ${page.node.name}`), stats,
     isOther && h('p.muted', 'The charts of another node show only the time in which this view was open.'),
     h('div.columns', charts.map((chart) => chart.element), card('Commands', commands.element), card('Server', server),
       forwarding && card('Standalone port', forwarding)));

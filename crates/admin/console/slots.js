@@ -12,19 +12,19 @@ export const printRanges = (ranges) => ranges.map(([a, b]) => (a === b ? a : `${
 /** Returns the atomic and key-by-key migrations that involve the node of `target`. */
 export async function loadMigrations(target) {
   const nodes = await listNodes(target);
-  const address = (id) => nodes.find((node) => node.id === id)?.address ?? id.slice(0, 8);
+  const name = (id) => nodes.find((node) => node.id === id)?.name ?? id.slice(0, 8);
   const replies = may('cluster|getslotmigrations') ? await target.call('CLUSTER', 'GETSLOTMIGRATIONS') : [];
   const atomic = replies.map(toObject).map((row) => ({
     ...row,
     ranges: parseRanges(row.slot_ranges.split(/[ ,]/)),
-    source: address(row.source_node),
-    target: address(row.target_node),
+    source: name(row.source_node),
+    target: name(row.target_node),
     running: !['success', 'failed', 'cancelled'].includes(row.state),
   }));
   const keyByKey = nodes.flatMap((node) => node.marks.map(([, slot, direction, peer]) => ({
     ranges: parseRanges([slot]),
-    source: direction === '>' ? node.address : address(peer),
-    target: direction === '>' ? address(peer) : node.address,
+    source: direction === '>' ? node.name : name(peer),
+    target: direction === '>' ? name(peer) : node.name,
     running: true,
   })));
   return [...keyByKey, ...atomic];
@@ -45,13 +45,13 @@ function unassignedRanges(nodes) {
 
 /** Draws one row of slots per primary. The slots of a running migration are hatched in the target's row. */
 export function slotMap(nodes, migrations) {
-  const incoming = (address) => migrations.filter((move) => move.target === address).flatMap((move) => move.ranges);
-  const row = ({ address, ranges, color }) => [
-    h('code.clip', address),
-    h('div.slot-row', blocks(ranges, color, address), blocks(incoming(address), `${color}.moving`, 'moving here')),
+  const incoming = (name) => migrations.filter((move) => move.target === name).flatMap((move) => move.ranges);
+  const row = ({ name, ranges, color }) => [
+    h('code.clip', name),
+    h('div.slot-row', blocks(ranges, color, name), blocks(incoming(name), `${color}.moving`, 'moving here')),
     h('span.number', count(slotCount(ranges))),
   ];
-  const unassigned = { address: 'Unassigned', ranges: unassignedRanges(nodes), color: 'bad' };
+  const unassigned = { name: 'Unassigned', ranges: unassignedRanges(nodes), color: 'bad' };
   return h('div.slot-map', { role: 'img', 'aria-label': 'Slot owners. The node table lists the same ranges.' },
     nodes.filter((node) => node.color).map(row),
     unassigned.ranges.length > 0 && row(unassigned),

@@ -48,7 +48,7 @@ function places() {
   const others = session.nodes.filter((node) => !node.self);
   return [
     ...(session.hasStandalonePort ? [cluster, own] : [own]),
-    ...others.map((node) => ({ id: node.id, label: nodeLabel(node), prompt: `${node.address} `, target: node.target })),
+    ...others.map((node) => ({ id: node.id, label: nodeLabel(node), prompt: `${node.name} `, target: node.target })),
   ];
 }
 

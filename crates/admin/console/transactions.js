@@ -33,19 +33,19 @@ const NODE_COLUMNS = [
 ];
 const WAIT_COLUMNS = [
   { title: 'Key', kind: 'grow', cell: (row) => keyName(row.key) },
-  { title: 'Node', kind: 'minor', cell: (row) => h('code', row.node.address) },
+  { title: 'Node', kind: 'minor', cell: (row) => h('code', row.node.name) },
   numberColumn('Waited', 'ms', millis),
 ];
 const OPEN_COLUMNS = [
   { title: 'ID', kind: 'detail', cell: (row) => h('code', row.id) },
   { title: 'State', cell: (row) => (row.inDoubt ? status('bad', 'In doubt') : status('neutral', row.state)) },
   { title: 'Held keys', kind: 'wrap', cell: (row) => heldKeys(row.keys) },
-  { title: 'Prepared on', kind: 'wrap minor', cell: (row) => h('code', addresses(row.prepared)) },
+  { title: 'Prepared on', kind: 'wrap minor', cell: (row) => h('code', nodeNames(row.prepared)) },
   { title: 'Coordinator', kind: 'minor', cell: (row) => h('code', row.coordinator) },
   { title: 'Age', kind: 'number minor', cell: (row) => duration(row.ageMs / 1000) },
 ];
 
-const addresses = (nodes) => nodes.map((node) => node.address).join(', ');
+const nodeNames = (nodes) => nodes.map((node) => node.name).join(', ');
 const heldKeys = (keys) =>
   [keys.slice(0, MAX_SHOWN_KEYS).map((key) => [keyName(key), ' ']), keys.length > MAX_SHOWN_KEYS && '…'];
 
@@ -96,7 +96,7 @@ function openTransactions(primaries) {
       prepared,
       inDoubt: prepared.length > 0 && !coordinator,
       state: parts.every(({ state }) => state === 'prepared') ? 'Prepared' : 'Decided',
-      coordinator: coordinator?.address ?? `shard ${parts[0].coordinator.slice(0, 8)}`,
+      coordinator: coordinator?.name ?? `shard ${parts[0].coordinator.slice(0, 8)}`,
       keys: parts.flatMap(({ keys }) => keys),
       ageMs: parts[0]['age-ms'],
     };
@@ -117,17 +117,17 @@ function figures(answers) {
 
 async function decide(page, { id, prepared }, verb) {
   const action = verb === 'Commit' ? 'applies' : 'discards';
-  const effect = `This ${action} its writes on ${addresses(prepared)}, and cannot be undone. `
+  const effect = `This ${action} its writes on ${nodeNames(prepared)}, and cannot be undone. `
     + 'A shard that is not listed may have ended the transaction already. Look at its data, and give the same verdict. '
     + 'If all other shards of the transaction are listed, abort, unless you know that the client got a reply. '
     + 'Never start the lost nodes again, because they may have decided otherwise.';
   if (!(await confirmAction({ title: `${verb} this transaction?`, subject: id, effect, verb }))) return;
   const answers = await askAll(prepared, (target) => target.call('CLUSTER', 'DECIDE', id, verb.toUpperCase()));
   await page.refresh();
-  const failures = answers.filter(({ error }) => error).map(({ node, error }) => `${node.address}: ${error}.`);
+  const failures = answers.filter(({ error }) => error).map(({ node, error }) => `${node.name}: ${error}.`);
   if (failures.length === 0) return toast('Transaction decided.');
   const decided = answers.filter(({ error }) => !error).map(({ node }) => node);
   const warning = decided.length > 0
-    ? ` The verdict is in effect on ${addresses(decided)}. Give the others the same one.` : '';
+    ? ` The verdict is in effect on ${nodeNames(decided)}. Give the others the same one.` : '';
   return inform('Not decided on all shards', h('p', failures.join(' ') + warning));
 }

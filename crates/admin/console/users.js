@@ -31,7 +31,7 @@ const DENIAL_COLUMNS = [
   { title: 'User', cell: (row) => h('code', display(row.username, 16)) },
   { title: 'Reason', kind: 'minor', cell: (row) => tag(row.reason) },
   { title: 'Object', kind: 'grow', cell: (row) => h('code', display(row.object)) },
-  { title: 'Node', kind: 'detail', cell: (row) => h('code', row.node.address) },
+  { title: 'Node', kind: 'detail', cell: (row) => h('code', row.node.name) },
   numberColumn('Count', 'count', count),
 ];
 
@@ -86,7 +86,7 @@ function open(page) {
   page.poll(5000, async () => {
     list.update(await loadUsers());
     if (!may('acl|log')) return;
-    const nodes = session.nodes.length > 0 ? session.nodes : [{ address: 'This server', flags: [], target: here }];
+    const nodes = session.nodes.length > 0 ? session.nodes : [{ name: 'This server', flags: [], target: here }];
     const answers = await askAll(nodes, async (target) => ({ log: await target.call('ACL', 'LOG', MAX_DENIALS) }));
     const rows = answers.flatMap(({ node, log = [] }) => log.map((entry) => ({ ...toObject(entry), node })));
     denials.update(rows.map((row) => ({ ...row, timeMs: row['timestamp-last-updated'] })));
