@@ -6,6 +6,7 @@ import { h, refill, setMessage } from './dom.js';
 import { bytes, count, dateTime } from './format.js';
 import { askAll } from './nodes.js';
 import { toObject } from './replies.js';
+import { restorableTimes } from './restorable.js';
 import { numberColumn, table } from './table.js';
 import { button, buttonColumn, card, empty, progress, status, tag, toast } from './widgets.js';
 
@@ -58,9 +59,17 @@ function open(page) {
   const hint = h('p.footnote',
     'To restore one, run “holdfast restore DESTINATION --name NAME” against an empty server or cluster.');
   const listCard = card('Complete backups', [list.element, hint]);
+  const times = restorableTimes();
   let listed = {};
+  let names;
+  function showList(all) {
+    list.update(all.map(toObject));
+    const before = names;
+    names = all.map((backup) => toObject(backup).name).join();
+    if (names !== before) times.update();
+  }
   page.actions(controls);
-  page.show(problem, jobsCard, listCard);
+  page.show(problem, times.element, jobsCard, listCard);
 
   page.poll(2000, async () => {
     // Only the node that started a job reports it.
@@ -71,11 +80,11 @@ function open(page) {
     jobsCard.hidden = rows.length === 0;
     const states = rows.map((job) => job.name + job.state).join();
     if (states !== listed.states || Date.now() - listed.atMs > LIST_INTERVAL_MS) {
-      const error = await here.call('HF.BACKUP', 'LIST').then((all) => list.update(all.map(toObject)), (failure) => failure);
+      const error = await here.call('HF.BACKUP', 'LIST').then(showList, (failure) => failure);
       listed = { states, atMs: error ? 0 : Date.now(), isSet: !error?.message.includes('is not set') };
       setMessage(problem, listed.isSet ? error?.message
         : 'Backups are off. Set backup-destination to a directory or a bucket.');
-      listCard.hidden = Boolean(error);
+      listCard.hidden = times.element.hidden = Boolean(error);
     }
     refill(controls, listed.isSet && !rows.some((job) => job.state === 'running') && start);
   });

@@ -3,6 +3,7 @@
 //! ```text
 //! recorder   cuts this node's log into segments       segment   their names and files
 //! this file  uploads them, and looks for gaps         chain     finds the segments that follow a backup
+//! window     the times that can be restored
 //! ```
 //!
 //! In this module, a *shard* is a node group, or a server outside a cluster with its replicas.
@@ -12,6 +13,7 @@
 pub mod chain;
 mod recorder;
 pub mod segment;
+pub mod window;
 
 use std::sync::Arc;
 use std::time::Duration;

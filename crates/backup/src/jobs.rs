@@ -9,6 +9,7 @@ use holdfast_resp::RespValue;
 use parking_lot::Mutex;
 
 use crate::archive::Archiver;
+use crate::archive::window::RestoreWindow;
 use crate::catalog::{self, BackupManifest};
 use crate::coordinator::BackupCoordinator;
 use crate::error::{Result, failed};
@@ -137,11 +138,12 @@ impl Backups {
         })))
     }
 
-    /// Prepares the reply to HF.BACKUP LIST.
+    /// Prepares the reply to HF.BACKUP LIST. `with_times` adds the times that can be restored, which takes a listing of
+    /// the whole log archive.
     ///
     /// # Errors
     /// Fails if no destination is set or too many listings are running.
-    pub fn list(&self) -> Result<BackupJob> {
+    pub fn list(&self, with_times: bool) -> Result<BackupJob> {
         store::destination(&self.engine.config)?;
         let (engine, listing) = (Arc::clone(&self.engine), Arc::clone(&self.listings));
         if Arc::strong_count(&listing) > MAX_CONCURRENT_LISTINGS + 1 {
@@ -152,14 +154,21 @@ impl Backups {
         Ok(BackupJob(Box::new(move || {
             let _listing = listing;
             let store = store::configured(&engine)?;
-            let names = catalog::names(&*store)?;
-            let rows = names
-                .iter()
-                .filter_map(|name| match BackupManifest::read(&*store, name) {
-                    Ok(manifest) => manifest.as_ref().map(describe),
-                    Err(error) => Some(map([("name", text(name)), ("error", text(&error.to_string()))])),
-                });
-            Ok(RespValue::Array(rows.collect()))
+            let (mut rows, mut next_ms) = (Vec::new(), i64::MAX);
+            for name in catalog::names(&*store)? {
+                match BackupManifest::read(&*store, &name) {
+                    Ok(Some(manifest)) if with_times => {
+                        let window = RestoreWindow::of(&*store, &manifest, next_ms)?;
+                        next_ms = window.as_ref().map_or(next_ms, |window| window.from_ms);
+                        rows.push(describe_with_times(&manifest, window));
+                    }
+                    Ok(manifest) => rows.extend(manifest.as_ref().map(describe)),
+                    Err(error) => {
+                        rows.push(map([("name", text(&name)), ("error", text(&error.to_string()))]))
+                    }
+                }
+            }
+            Ok(RespValue::Array(rows))
         })))
     }
 
@@ -414,6 +423,16 @@ impl Drop for BackupGuard {
             (Err(error), false) => tracing::warn!(%error, "Backup verification failed"),
         }
     }
+}
+
+fn describe_with_times(manifest: &BackupManifest, window: Option<RestoreWindow>) -> RespValue {
+    let periods = window.into_iter().flat_map(RestoreWindow::periods_ms);
+    let periods = periods.map(|ends_ms| RespValue::Array(ends_ms.map(RespValue::Int).into()));
+    let mut row = describe(manifest);
+    if let RespValue::Map(fields) = &mut row {
+        fields.push((text("restorable-ms"), RespValue::Array(periods.collect())));
+    }
+    row
 }
 
 fn describe(manifest: &BackupManifest) -> RespValue {

@@ -9,8 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::find::FindOptions;
 use super::{ProgressLine, readable_manifest, report};
-use crate::archive::chain::{self, Chain};
-use crate::archive::segment;
+use crate::archive::window::RestoreWindow;
 use crate::catalog::{self, format_time};
 use crate::error::{Result, failed};
 use crate::link::{ServerLink, bytes, elements};
@@ -131,21 +130,11 @@ fn list(store: &dyn BackupStore) -> Result<Output> {
         };
         let (keys, bytes) = (manifest.keys(), manifest.bytes());
         let (mut times, mut log) = ("only the backup".to_owned(), Value::Null);
-        if let Some(from_ms) = manifest.log_time_ms() {
-            let segments = segment::list(store, manifest.time * 1000..=next_ms, None)?;
-            let chains = chain::of_all_shards(&manifest, &segments, next_ms);
-            let shortest = chains
-                .iter()
-                .filter(|chain| chain.has_gap())
-                .min_by_key(|chain| chain.end_ms());
-            let longest_ms = chains.iter().map(Chain::end_ms).fold(from_ms, i64::max);
-            let until_ms = shortest
-                .map_or(longest_ms.min(next_ms), Chain::end_ms)
-                .max(from_ms);
-            let has_gap = shortest.is_some_and(|chain| chain.is_interrupted() || next_ms < i64::MAX);
-            let (from, until) = (format_time(from_ms), format_time(until_ms));
+        if let Some(window) = RestoreWindow::of(store, &manifest, next_ms)? {
+            let has_gap = window.ends_in_gap;
+            let (from, until) = (format_time(window.from_ms), format_time(window.until_ms));
             times = format!("{from} to {until}{}", if has_gap { ", then a gap" } else { "" });
-            let crashes = chains.iter().flat_map(|chain| chain.crashes(&segments));
+            let crashes = window.except_ms.into_iter();
             let except: Vec<_> = crashes
                 .map(|(from_ms, until_ms)| [from_ms, until_ms].map(format_time))
                 .collect();
@@ -155,7 +144,7 @@ fn list(store: &dyn BackupStore) -> Result<Output> {
                     .map(|[from, until]| format!(", except {from} to {until}")),
             );
             log = json!({ "from": from, "until": until, "gap": has_gap || !except.is_empty(), "except": except });
-            next_ms = from_ms;
+            next_ms = window.from_ms;
         }
         let _cannot_fail = write!(text, "\n{name}  {keys:>12}  {bytes:>14}  {times}");
         rows.push(json!({ "name": name, "time": manifest.time, "keys": keys, "bytes": bytes, "log": log }));

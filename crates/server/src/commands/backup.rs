@@ -78,7 +78,7 @@ const HELP: ServerCommand = ServerCommand {
             ("START [WAIT]", START.spec.summary),
             ("STATUS", STATUS.spec.summary),
             ("ABORT", ABORT.spec.summary),
-            ("LIST", LIST.spec.summary),
+            ("LIST [WITHTIMES]", LIST.spec.summary),
             ("VERIFY [<name>]", VERIFY.spec.summary),
             ("ACCESS", ACCESS.spec.summary),
         ];
@@ -89,12 +89,20 @@ const HELP: ServerCommand = ServerCommand {
 const LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hf.backup|list",
+        arity: -2,
         summary: "Lists the complete backups, newest first.",
-        complexity: "O(N), N: number of backups",
+        complexity: "O(N), N: number of backups, plus that of log segments with WITHTIMES",
+        args: &[Arg::word("withtimes", "WITHTIMES").opt()],
         ..SUBCOMMAND
     },
     cost: Cost::Global,
-    run: Action::Server(|call, _| wait_for(call, call.server.backups.list().map_err(error)?)),
+    run: Action::Server(|call, args| {
+        let with_times = args.len() == 3 && args.is(2, "WITHTIMES");
+        if args.len() > 2 && !with_times {
+            return Err(wrong_subcommand(call.entry, args));
+        }
+        wait_for(call, call.server.backups.list(with_times).map_err(error)?)
+    }),
 };
 
 const START: ServerCommand = ServerCommand {
