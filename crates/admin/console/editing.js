@@ -4,6 +4,7 @@ import { firstOrThrow, may } from './api.js';
 import { display, joinLine } from './bytes.js';
 import { askForm, inform } from './dialog.js';
 import { h } from './dom.js';
+import { FieldList } from './fields.js';
 import { callerFor, mayWrite } from './keyspace.js';
 import { OPERATIONS } from './operations.js';
 import { plain } from './replies.js';
@@ -21,14 +22,16 @@ export const creatableTypes = () =>
 
 /** Formats a reply as one line of a table. */
 export function cellText(reply, limit = MAX_CELL_CHARACTERS) {
+  if (reply instanceof FieldList) return String(reply).slice(0, limit);
   if (Array.isArray(reply)) return joinLine(reply.slice(0, limit)).slice(0, limit);
   return reply === null ? '' : display(typeof reply === 'number' ? String(reply) : plain(reply), limit);
 }
 
 /** Creates a table whose rows are arrays of replies. The `minor` columns are hidden if space is short. */
 export function replyTable(titles, { extra = [], minor = [], limit, whenEmpty = 'No elements' } = {}) {
+  const show = (cell) => (cell instanceof FieldList ? cell.render() : h('code', cellText(cell, limit)));
   const column = (title, index) =>
-    ({ title, kind: minor.includes(title) ? 'wrap detail' : 'wrap', cell: (row) => h('code', cellText(row[index], limit)) });
+    ({ title, kind: minor.includes(title) ? 'wrap detail' : 'wrap', cell: (row) => show(row[index]) });
   const list = table([...titles.map(column), ...extra], { limit: MAX_ROWS, whenEmpty: empty(whenEmpty) });
   list.element.tabIndex = 0;
   return list;

@@ -8,6 +8,7 @@
 
 import { may } from './api.js';
 import { concat } from './bytes.js';
+import { FieldList } from './fields.js';
 import { batchOnKey } from './keyspace.js';
 import { isError, pairs, plain } from './replies.js';
 import { timeSeries } from './series.js';
@@ -44,7 +45,7 @@ const sortedSetReader = (...options) => async (run, start = 0) =>
 
 async function readStream(run, end = '+') {
   const entries = await run(end, '-', 'COUNT', PAGE_ROWS);
-  return page(entries, (id) => `(${id}`);
+  return page(entries.map(([id, fields]) => [id, new FieldList(fields)]), (id) => `(${id}`);
 }
 
 async function readArray(run, start = 0n) {
