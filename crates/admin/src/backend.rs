@@ -3,12 +3,18 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use holdfast_acl::Account;
 use holdfast_base_net::bind::Service;
 
+use crate::history::LoadSample;
 use crate::row::InfoLine;
+use crate::status::ServiceReport;
+
+/// A result for which the backend may have to ask other nodes. It arrives within a few seconds.
+pub type BackendFuture<'b, T> = Pin<Box<dyn Future<Output = T> + Send + 'b>>;
 
 /// The services that the admin port needs from the server.
 pub trait AdminBackend: Send + Sync {
@@ -21,6 +27,20 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the reason why clients should not be sent to the standalone port, or `None` if this node can forward their
     /// requests. Never blocks.
     fn standalone_unready_reason(&self) -> Option<String>;
+
+    /// Finds out whether this server, or its whole cluster, serves clients. Needs no worker and locks no keys.
+    fn service_report(&self) -> BackendFuture<'_, ServiceReport>;
+
+    /// Returns the latest `count` samples of the cluster node with the id `node`, or else of this server.
+    ///
+    /// # Errors
+    /// Returns an error if the node is unknown, does not answer, or does not admit `account`.
+    fn load_samples<'b>(
+        &'b self,
+        node: Option<&'b str>,
+        count: usize,
+        account: &'b Account,
+    ) -> BackendFuture<'b, io::Result<Vec<LoadSample>>>;
 
     /// Opens a client connection to `service` that is logged in as `account`. The server reports the addresses in `peer`
     /// as this client's addresses. The returned socket is non-blocking.

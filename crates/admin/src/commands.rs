@@ -31,7 +31,7 @@ const MAX_COMMANDS: usize = 1000;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// Maximum time that a batch waits in the queue before it starts.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-const RUN_TIMEOUT: Duration = Duration::from_secs(10);
+pub const RUN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a limited number of batches at a time.
 pub struct BatchRunner {
@@ -45,12 +45,19 @@ pub struct BatchRunner {
 struct BatchRequest {
     #[serde(default)]
     db: u32,
+    #[serde(flatten)]
+    target: CommandTarget,
+    commands: Vec<Vec<JsonArgument>>,
+}
+
+/// The place where the commands of a request run.
+#[derive(Deserialize)]
+pub struct CommandTarget {
     /// True to run the commands as on the standalone port.
     #[serde(default)]
     whole_cluster: bool,
     /// The id of the cluster node that is to run the commands, by default this one.
     node: Option<String>,
-    commands: Vec<Vec<JsonArgument>>,
 }
 
 #[derive(Deserialize)]
@@ -58,7 +65,7 @@ struct BatchRequest {
     untagged,
     expecting = "an argument must be a string or an object with the field 'hex'"
 )]
-enum JsonArgument {
+pub enum JsonArgument {
     Text(String),
     Binary { hex: String },
 }
@@ -67,8 +74,6 @@ enum JsonArgument {
 #[derive(Default)]
 struct EncodedBatch {
     db: u32,
-    /// The other node that runs the batch, if any.
-    node: Option<String>,
     /// The batch's commands, encoded as RESP. Unsupported commands are left out.
     input: Vec<u8>,
     /// One item per command: an error message if the command is unsupported, otherwise `None`.
@@ -105,27 +110,14 @@ impl BatchRunner {
                 "Too many console commands are running. Try again later.",
             ));
         };
-        let mut request: BatchRequest = read_json(body, MAX_REQUEST_BYTES).await?;
-        if request.whole_cluster && request.node.is_some() {
-            return Err(HttpError::bad_request("Give either 'node' or 'whole_cluster'."));
-        }
-        request
-            .node
-            .take_if(|node| self.backend.node_id().as_ref() == Some(node));
-        let service = match (request.whole_cluster, self.has_standalone_port) {
-            (false, _) => Service::Node,
-            (true, true) => Service::Standalone,
-            (true, false) => return Err(HttpError::bad_request("This server has no standalone port.")),
+        let request: BatchRequest = read_json(body, MAX_REQUEST_BYTES).await?;
+        let batch = EncodedBatch::new(request.db, request.commands)?;
+        let run = async {
+            batch
+                .run(self.connect(request.target, peer, account).await?)
+                .await
         };
-        let batch = EncodedBatch::new(request)?;
-        let stream = match &batch.node {
-            Some(node) => self.backend.connect_to_node(node, peer, &account),
-            None => Arc::clone(&self.backend).connect(peer, account, service),
-        };
-        let stream = stream
-            .and_then(UnixStream::from_std)
-            .map_err(|error| HttpError::unavailable(format!("Cannot open a client connection: {error}")))?;
-        let json = timeout(RUN_TIMEOUT, batch.run(stream)).await.map_err(|_| {
+        let json = timeout(RUN_TIMEOUT, run).await.map_err(|_| {
             let message = format!(
                 "No reply within {} seconds. The commands may have run.",
                 RUN_TIMEOUT.as_secs()
@@ -133,6 +125,44 @@ impl BatchRunner {
             HttpError::new(StatusCode::GATEWAY_TIMEOUT, message)
         })??;
         Ok(respond(JSON, Bytes::from_owner(BatchResponse { json, _permits })))
+    }
+
+    /// Opens a client connection to `target` as `account`. The caller must limit the time that it waits for replies.
+    pub async fn connect(
+        &self,
+        target: CommandTarget,
+        peer: HttpPeer,
+        account: Arc<Account>,
+    ) -> HttpResult<RespClient> {
+        if target.whole_cluster && target.node.is_some() {
+            return Err(HttpError::bad_request("Give either 'node' or 'whole_cluster'."));
+        }
+        let service = match (target.whole_cluster, self.has_standalone_port) {
+            (false, _) => Service::Node,
+            (true, true) => Service::Standalone,
+            (true, false) => return Err(HttpError::bad_request("This server has no standalone port.")),
+        };
+        let other_node = target
+            .node
+            .filter(|node| self.backend.node_id().as_ref() != Some(node));
+        let stream = match &other_node {
+            Some(node) => self.backend.connect_to_node(node, peer, &account),
+            None => Arc::clone(&self.backend).connect(peer, account, service),
+        };
+        let stream = stream
+            .and_then(UnixStream::from_std)
+            .map_err(|error| HttpError::unavailable(format!("Cannot open a client connection: {error}")))?;
+        let limits = ClientLimits {
+            timeout: Duration::MAX,
+            max_reply_bytes: MAX_JSON_BYTES,
+        };
+        let mut client = RespClient::over_unix(stream, limits);
+        if other_node.is_some() {
+            client.status().await.map_err(|why| {
+                HttpError::unavailable(format!("Cannot reach the node: {why}. No command has run."))
+            })?;
+        }
+        Ok(client)
     }
 
     /// Waits until both the user's limit and the total limit allow another batch.
@@ -151,19 +181,18 @@ impl BatchRunner {
 }
 
 impl EncodedBatch {
-    fn new(request: BatchRequest) -> HttpResult<Self> {
-        if request.commands.len() > MAX_COMMANDS {
+    fn new(db: u32, commands: Vec<Vec<JsonArgument>>) -> HttpResult<Self> {
+        if commands.len() > MAX_COMMANDS {
             return Err(HttpError::bad_request(format!(
                 "A request may contain at most {MAX_COMMANDS} commands."
             )));
         }
         let mut batch = Self {
-            db: request.db,
-            node: request.node,
+            db,
             ..Self::default()
         };
         let mut has_transaction = false;
-        for command in request.commands {
+        for command in commands {
             let owned = to_frame(command)?;
             let frame = owned
                 .frame()
@@ -187,22 +216,7 @@ impl EncodedBatch {
         Ok(batch)
     }
 
-    async fn run(&self, stream: UnixStream) -> HttpResult<Vec<u8>> {
-        let limits = ClientLimits {
-            timeout: Duration::MAX, // `RUN_TIMEOUT` limits the whole batch
-            max_reply_bytes: MAX_JSON_BYTES,
-        };
-        let mut client = RespClient::over_unix(stream, limits);
-        if self.node.is_some() {
-            client.status().await.map_err(|error| {
-                let why = if let ClientError::Refused(why) = error {
-                    why
-                } else {
-                    error.to_string()
-                };
-                HttpError::unavailable(format!("Cannot reach the node: {why}. No command has run."))
-            })?;
-        }
+    async fn run(&self, mut client: RespClient) -> HttpResult<Vec<u8>> {
         if self.db != 0 {
             // Wait for this reply, because the commands must not run on database 0 if SELECT fails.
             client.queue(&[b"SELECT", self.db.to_string().as_bytes()]);
@@ -228,7 +242,7 @@ impl EncodedBatch {
     }
 }
 
-fn to_frame(command: Vec<JsonArgument>) -> HttpResult<OwnedFrame> {
+pub fn to_frame(command: Vec<JsonArgument>) -> HttpResult<OwnedFrame> {
     let mut frame = OwnedFrame::with_capacity(command.len(), 0);
     for argument in command {
         frame.push(&match argument {

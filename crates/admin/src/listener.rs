@@ -23,9 +23,10 @@ use crate::backend::{AdminBackend, HttpPeer};
 use crate::commands::MAX_RUNNING_BATCHES;
 use crate::http::READ_TIMEOUT;
 use crate::routes::AdminService;
+use crate::subscriptions::MAX_SUBSCRIPTIONS;
 
 /// Maximum number of file descriptors needed to serve connections on the admin port.
-pub const MAX_OPEN_FILES: usize = MAX_CONNECTIONS + MAX_RUNNING_BATCHES;
+pub const MAX_OPEN_FILES: usize = MAX_CONNECTIONS + MAX_RUNNING_BATCHES + MAX_SUBSCRIPTIONS;
 
 const MAX_CONNECTIONS: usize = 128;
 const MAX_HEADER_BYTES: usize = 32 << 10;
@@ -68,7 +69,7 @@ pub fn start(
             Arc::clone(&connections),
         ));
     }
-    holdfast_base_threads::spawn("admin", move || runtime.block_on(service.record_history())).map(drop)
+    holdfast_base_threads::spawn("admin", move || runtime.block_on(std::future::pending::<()>())).map(drop)
 }
 
 /// The open connections, oldest first.

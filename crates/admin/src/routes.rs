@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use holdfast_acl::Account;
 use holdfast_commands::spec::Flags;
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
@@ -17,9 +18,10 @@ use serde_json::json;
 use crate::auth::{HttpAuth, HttpUser};
 use crate::backend::{AdminBackend, HttpPeer};
 use crate::commands::BatchRunner;
-use crate::history::LoadHistory;
+use crate::history::SAMPLE_INTERVAL_MS;
 use crate::http::{HttpError, HttpResponse, HttpResult, header, read_json, respond_json, respond_text};
 use crate::metrics::MetricsCache;
+use crate::subscriptions::{ConsoleSubscriptions, SUBSCRIBE_COMMANDS};
 use crate::{assets, origin};
 
 const MAX_LOGIN_BYTES: usize = 16 << 10;
@@ -44,7 +46,7 @@ pub struct AdminService {
     auth: HttpAuth,
     batches: BatchRunner,
     metrics: MetricsCache,
-    history: LoadHistory,
+    subscriptions: ConsoleSubscriptions,
 }
 
 #[derive(Deserialize)]
@@ -60,15 +62,10 @@ impl AdminService {
             auth: HttpAuth::new(Arc::clone(&engine)),
             batches: BatchRunner::new(Arc::clone(&backend), engine.config.has_standalone_port()),
             metrics: MetricsCache::default(),
-            history: LoadHistory::default(),
+            subscriptions: ConsoleSubscriptions::new(Arc::clone(&engine)),
             engine,
             backend,
         }
-    }
-
-    /// Samples the server's load. Never returns.
-    pub async fn record_history(&self) {
-        self.history.record(&self.engine).await;
     }
 
     /// Responds to one request.
@@ -109,10 +106,8 @@ impl AdminService {
                 self.auth.require_info(peer, &user()?.account)?;
                 self.metrics.serve(&self.engine, &self.backend).await
             }
-            ("GET", "/api/history") => {
-                self.auth.require_info(peer, &user()?.account)?;
-                Ok(respond_json(&self.history.to_json()))
-            }
+            ("GET", "/api/status") => Ok(self.status(&user()?.account).await),
+            ("GET", "/api/history") => self.history(head, peer, &user()?.account).await,
             ("GET", "/api/session") => Ok(describe_session(&self.engine, &user()?)),
             ("POST", "/api/login") => self.log_in(head, body, peer).await,
             ("POST", "/api/logout") => {
@@ -120,10 +115,50 @@ impl AdminService {
                 Ok(self.with_cookie(respond_json(&json!({})), head, None))
             }
             ("POST", "/api/commands") => self.batches.serve(body, peer, user()?.account).await,
+            ("POST", "/api/subscribe") => {
+                self.subscriptions
+                    .start(&self.batches, body, peer, user()?.account)
+                    .await
+            }
+            ("POST", "/api/messages") => self.subscriptions.fetch(body, user()?.account).await,
             ("GET" | "HEAD", "/") => assets::serve("index.html"),
             ("GET" | "HEAD", path) => assets::serve(path.strip_prefix("/console/").unwrap_or_default()),
             _ => Err(HttpError::not_found()),
         }
+    }
+
+    /// Every user gets the state. The problems name nodes and errors, so they need the commands that show those.
+    async fn status(&self, account: &Account) -> HttpResponse {
+        let mut report = self.backend.service_report().await;
+        let needed: &[&str] = match self.engine.config.cluster_enabled() {
+            true => &["info", "cluster|info", "cluster|nodes"],
+            false => &["info"],
+        };
+        if allowed_of(account, needed).len() < needed.len() {
+            report.problems.clear();
+        }
+        respond_json(&json!(report))
+    }
+
+    /// Responds with the samples of the load. The query may name a `node`, and limit the samples to the `last` ones.
+    async fn history(&self, head: &Parts, peer: HttpPeer, account: &Account) -> HttpResult {
+        self.auth.require_info(peer, account)?;
+        let parameter = |prefix: &str| {
+            head.uri
+                .query()?
+                .split('&')
+                .find_map(|pair| pair.strip_prefix(prefix))
+        };
+        let count = parameter("last=").map_or(Ok(usize::MAX), str::parse);
+        let count = count.map_err(|_| HttpError::bad_request("'last' must be a number."))?;
+        let samples = self
+            .backend
+            .load_samples(parameter("node="), count, account)
+            .await;
+        let samples = samples.map_err(|error| HttpError::unavailable(error.to_string()))?;
+        Ok(respond_json(
+            &json!({ "interval_ms": SAMPLE_INTERVAL_MS, "samples": samples }),
+        ))
     }
 
     fn check_origin(&self, head: &Parts) -> HttpResult<()> {
@@ -225,7 +260,18 @@ fn describe_session(engine: &Engine, user: &HttpUser) -> HttpResponse {
         "user": String::from_utf8_lossy(user.account.name()),
         "can_log_out": user.has_session,
         "commands": commands,
+        "subscribe_commands": allowed_of(&user.account, &SUBSCRIBE_COMMANDS),
         "has_standalone_port": engine.config.has_standalone_port(),
         "databases": engine.keyspace.databases(),
     }))
+}
+
+/// Returns those of the commands in `names` that the user may run.
+fn allowed_of(account: &Account, names: &[&str]) -> Vec<&'static str> {
+    let rules = account.user();
+    Registry::get()
+        .offered()
+        .filter(|entry| names.contains(&entry.spec.name) && rules.may_run(entry.id))
+        .map(|entry| entry.spec.name)
+        .collect()
 }

@@ -1243,6 +1243,10 @@ pub enum CallService {
     Backup = 5,
     /// The sources of cached scripts (forwarding: SourcesRequest).
     Scripts = 6,
+    /// Whether a primary serves its clients (server: ProblemRequest).
+    Problem = 7,
+    /// A node's load over the last hour (server: LoadRequest).
+    Load = 8,
 }
 impl CallService {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1258,6 +1262,8 @@ impl CallService {
             Self::Command => "CALL_SERVICE_COMMAND",
             Self::Backup => "CALL_SERVICE_BACKUP",
             Self::Scripts => "CALL_SERVICE_SCRIPTS",
+            Self::Problem => "CALL_SERVICE_PROBLEM",
+            Self::Load => "CALL_SERVICE_LOAD",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1270,6 +1276,8 @@ impl CallService {
             "CALL_SERVICE_COMMAND" => Some(Self::Command),
             "CALL_SERVICE_BACKUP" => Some(Self::Backup),
             "CALL_SERVICE_SCRIPTS" => Some(Self::Scripts),
+            "CALL_SERVICE_PROBLEM" => Some(Self::Problem),
+            "CALL_SERVICE_LOAD" => Some(Self::Load),
             _ => None,
         }
     }

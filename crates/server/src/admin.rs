@@ -1,5 +1,9 @@
 //! Connects the admin port to the server.
 
+mod load;
+mod status;
+
+use std::future::ready;
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -7,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_acl::Account;
 use holdfast_admin::row::InfoLine;
-use holdfast_admin::{AdminBackend, HttpPeer};
+use holdfast_admin::{AdminBackend, BackendFuture, HttpPeer, LoadSample, ServiceReport};
 use holdfast_base_net::bind::Service;
 use holdfast_cluster::{in_sync, shape, stall};
 use holdfast_engine::Engine;
@@ -19,9 +23,34 @@ use crate::server::Server;
 
 /// A node counts as isolated after this many failover times without a Raft leader. An election takes less.
 const ISOLATED_FAILOVER_TIMES: u64 = 3;
+/// How long the console waits for the answer of another node.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const SHUTTING_DOWN: &str = "The server is shutting down.";
 /// Does not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the probes.
 const CLUSTER_DOWN: &str = "The cluster is down. CLUSTER INFO shows the reason.";
+
+/// Serves the admin port on `sockets`. A cluster node answers the consoles of other nodes even without that port.
+pub(crate) fn start(server: &Arc<Server>, sockets: Vec<std::net::TcpListener>) -> io::Result<()> {
+    let cluster = server.cluster.get();
+    if let Some(cluster) = cluster {
+        cluster
+            .calls
+            .serve(server, |server, request| ready(load::answer(&server, &request)));
+        cluster.calls.serve(server, |server, status::ProblemRequest| {
+            ready(status::own_problem(&server))
+        });
+    }
+    if cluster.is_some() || !sockets.is_empty() {
+        Arc::clone(&server.load).start(Arc::clone(&server.engine));
+    }
+    holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(server), sockets)
+}
+
+/// Returns the error with which the server's state makes `command` fail, if any.
+fn refusal(engine: &Engine, command: &[u8]) -> Option<String> {
+    let error = engine.refusal(Registry::get().find(command)?, None);
+    error.as_deref().or(engine.scripts.busy.text()).map(str::to_owned)
+}
 
 fn is_shutting_down(engine: &Engine) -> bool {
     engine.shutdown.is_cancelled() || engine.shutdown_elapsed().is_some()
@@ -48,11 +77,8 @@ impl AdminBackend for Server {
         if is_shutting_down(engine) {
             return Some(SHUTTING_DOWN.to_owned());
         }
-        let read_error = Registry::get()
-            .find(b"get")
-            .and_then(|get| engine.refusal(get, None));
-        if let Some(error) = read_error.as_deref().or(engine.scripts.busy.text()) {
-            return Some(error.to_owned());
+        if let Some(error) = refusal(engine, b"get") {
+            return Some(error);
         }
         if engine.role.is_replica() && !self.replication.follower.is_whole() {
             return Some("This replica has not received its primary's data yet.".to_owned());
@@ -101,6 +127,19 @@ impl AdminBackend for Server {
             return Some(format!("This node cannot reach the primary {node}."));
         };
         Some(reason.to_owned())
+    }
+
+    fn service_report(&self) -> BackendFuture<'_, ServiceReport> {
+        Box::pin(status::report(self))
+    }
+
+    fn load_samples<'b>(
+        &'b self,
+        node: Option<&'b str>,
+        count: usize,
+        account: &'b Account,
+    ) -> BackendFuture<'b, io::Result<Vec<LoadSample>>> {
+        Box::pin(load::samples(self, node, count, account))
     }
 
     fn connect(

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_admin::LoadHistory;
 use holdfast_backup::Backups;
 use holdfast_base_os::oom_score::OomScore;
 use holdfast_base_os::supervisor::Supervisor;
@@ -68,6 +69,8 @@ pub struct Server {
     pub(crate) tcp_port: AtomicU64,
     /// Memory in use right after the engine was created, in bytes.
     pub(crate) startup_memory: u64,
+    /// The samples for the console's charts.
+    pub(crate) load: Arc<LoadHistory>,
     /// The rates that INFO shows.
     pub(crate) rates: Mutex<Rates>,
     /// The channel for asking the listening thread to bind its sockets again.
@@ -108,6 +111,7 @@ impl Server {
                 announced_primary: Mutex::default(),
                 shutdown: Shutdown::default(),
                 workers: OnceLock::new(),
+                load: Arc::default(),
                 run_id: new_id().to_string(),
                 tcp_port: AtomicU64::new(0),
                 startup_memory,

@@ -133,7 +133,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     tracing::info!("Server initialized");
 
     let threads = Threads::start(&server, garbage, transport)?;
-    holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(&server), admin)?;
+    crate::admin::start(&server, admin)?;
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_base_threads::spawn("watchdog", move || watchdog::run(&watched))?;
     let runtime = holdfast_base_threads::runtime().enable_all().build()?;

@@ -6,12 +6,15 @@ mod metrics;
 mod other_nodes;
 mod probes;
 mod standalone_port;
+mod status;
+mod subscriptions;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::server::{Options, Role, Server};
 use serde_json::{Value, json};
@@ -71,6 +74,11 @@ impl WebReply {
         assert_eq!(self.status, 200, "{}", self.body);
         Ok(serde_json::from_str(&self.body)?)
     }
+}
+
+/// Returns the header that logs in with `user:password`.
+fn basic(credentials: &str) -> String {
+    format!("Authorization: Basic {}", BASE64_STANDARD.encode(credentials))
 }
 
 fn connect(port: u16) -> Result<TcpStream> {

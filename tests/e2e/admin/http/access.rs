@@ -5,19 +5,14 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use holdfast_tests::server::{Options, tool};
 use serde_json::json;
 
-use super::{API_HEADER, AdminFixture, assert_contains};
+use super::{API_HEADER, AdminFixture, assert_contains, basic};
 use crate::authority::Authority;
 
 /// Makes the server treat the request as coming from another machine.
 const REMOTE: &str = "X-Forwarded-For: 127.0.0.1";
-
-fn basic(credentials: &str) -> String {
-    format!("Authorization: Basic {}", BASE64_STANDARD.encode(credentials))
-}
 
 /// Logs in as `ann` and returns the Cookie header.
 fn log_in(admin: &AdminFixture) -> Result<String> {
@@ -39,7 +34,7 @@ fn a_session_has_the_permissions_of_its_user() -> Result<()> {
     assert_eq!(
         session,
         json!({"user": "ann", "can_log_out": true, "commands": ["config|get", "get"],
-            "has_standalone_port": false, "databases": 16})
+            "subscribe_commands": [], "has_standalone_port": false, "databases": 16})
     );
     let commands = json!([
         ["GET", "own:1"],

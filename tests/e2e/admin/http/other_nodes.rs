@@ -1,14 +1,13 @@
 //! Tests the API's commands for another node of the cluster.
 
 use anyhow::{Context, Result};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use holdfast_tests::ports::free_cluster_ports;
 use holdfast_tests::server::Options;
 use holdfast_tests::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::probes::wait_until_ready;
-use super::{AdminFixture, assert_contains};
+use super::{API_HEADER, AdminFixture, assert_contains, basic};
 
 #[test]
 fn commands_run_on_another_node_with_the_rules_of_the_user() -> Result<()> {
@@ -64,7 +63,7 @@ fn commands_run_on_another_node_with_the_rules_of_the_user() -> Result<()> {
     assert_contains(&on(&replica, &primary_id, &[], debug)?.body, "not allowed");
 
     replica.run("ACL SETUSER reader on >secret ~open:* +strlen +acl|whoami")?;
-    let login = format!("Authorization: Basic {}", BASE64_STANDARD.encode("reader:secret"));
+    let login = basic("reader:secret");
     let commands = json!([
         ["ACL", "WHOAMI"],
         ["STRLEN", "open:1"],
@@ -75,6 +74,12 @@ fn commands_run_on_another_node_with_the_rules_of_the_user() -> Result<()> {
     assert_eq!((&replies[0], &replies[1]), (&json!("reader"), &json!(600_000)));
     assert_contains(&replies[2], "NOPERM");
     assert_contains(&replies[3], "NOPERM");
+
+    let history = format!("/api/history?node={replica_id}&last=1");
+    assert_eq!(replica.get(&history, &[API_HEADER, &login])?.status, 403);
+    wait_until("the primary shows a sample of the replica", || {
+        Ok(primary.get(&history, &[API_HEADER])?.json()?["samples"][0]["is_replica"] == true)
+    })?;
 
     let ping = || json!([["PING"]]);
     assert_contains(&on(&primary, &"0".repeat(40), &[], ping())?.body, "no member");
