@@ -1,8 +1,8 @@
 // Modal dialogs. The browser keeps the focus inside a dialog, and closes it on Escape.
 
 import { escapeFully, unescape } from './bytes.js';
-import { h, setMessage } from './dom.js';
-import { field, select } from './widgets.js';
+import { fill, h, setMessage } from './dom.js';
+import { field, progress, select } from './widgets.js';
 
 /** Resolves to true if the user accepts. If `action` then fails, the dialog stays open and shows the error. */
 function open(title, body, dismissLabel, acceptButton, action) {
@@ -33,6 +33,22 @@ function open(title, body, dismissLabel, acceptButton, action) {
 }
 
 export const inform = (title, body) => open(title, body, 'Close');
+
+/**
+ * Shows a dialog while `work(task)` runs, and returns its result. The work reports with `task.show(text, done, total)`, and
+ * must end soon after `task.isStopped` is set.
+ */
+export async function withProgress(title, work) {
+  const body = h('div');
+  const task = { isStopped: false, show: (...state) => fill(body, progress(...state)) };
+  const closed = open(title, body, 'Stop').then(() => (task.isStopped = true));
+  try {
+    return await work(task);
+  } finally {
+    body.closest('dialog').close();
+    await closed;
+  }
+}
 
 /** Asks before a destructive action. Cancel has the focus, so an accidental Enter changes nothing. */
 export function confirmAction({ title, subject, effect, details, verb }) {

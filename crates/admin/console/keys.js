@@ -1,14 +1,16 @@
 // The key browser: a search with SCAN on the left, and the selected key on the right.
 
-import { display, fromHex, toHex } from './bytes.js';
+import { bulkActions, runBulkAction } from './bulk.js';
+import { fromHex } from './bytes.js';
 import { fill, h } from './dom.js';
 import { creatableTypes, createKey } from './editing.js';
 import { count, plural } from './format.js';
 import { KeyScan, keysPlace, runOnKey } from './keyspace.js';
+import { KeyTree } from './keytree.js';
 import { explain, isError } from './replies.js';
 import { typeName, TYPES } from './types.js';
 import { keyPanel } from './value.js';
-import { button, databasePicker, empty, searchField, select, tag } from './widgets.js';
+import { button, databasePicker, empty, searchField, select } from './widgets.js';
 
 export const keys = {
   id: 'keys',
@@ -19,33 +21,33 @@ export const keys = {
   open: (page) => new KeyBrowser(page),
 };
 
-const PAGE_KEYS = 100;
+const PAGE_KEYS = 1000;
 const MAX_LISTED_KEYS = 5000;
 const MAX_SCANS_PER_PAGE = 50;
 const TYPE_OPTIONS = [['', 'All types'], ...[...TYPES.keys()].map((name) => [name, typeName(name)])];
-const collator = new Intl.Collator('en', { numeric: true });
 const isPattern = (text) => /[*?[\\]/.test(text);
 
 /** Continues a search until it has a page of keys. The number of steps is limited, because matches can be rare. */
-async function scanPage({ text, type, scan }) {
-  const filters = ['MATCH', isPattern(text) ? text : `*${text}*`, ...(type ? ['TYPE', type] : [])];
+async function scanPage({ filters, scan }) {
   const rows = [];
   for (let step = 0; step < MAX_SCANS_PER_PAGE && rows.length < PAGE_KEYS && !scan.done; step += 1) {
-    const found = await scan.step(['COUNT', step < 2 ? PAGE_KEYS : 1000, ...filters], (key) => [['TYPE', key]]);
-    rows.push(...found.map(({ key, replies }) => ({ key, name: display(key), type: replies[0].status })));
+    const found = await scan.step(['COUNT', step < 10 ? PAGE_KEYS / 10 : PAGE_KEYS, ...filters], (key) => [['TYPE', key]]);
+    rows.push(...found.map(({ key, replies }) => ({ key, type: replies[0].status })));
   }
   // A key has no type here if the user may not access it, if it has moved, or if its name is too long to send.
-  const readable = rows.filter((row) => row.type).sort((a, b) => collator.compare(a.name, b.name));
+  const readable = rows.filter((row) => row.type);
   return { rows: readable, skipped: rows.length - readable.length };
 }
 
 class KeyBrowser {
   #page;
   #search;
-  #rows = new Map();
   #text = searchField('Name or pattern, such as user:*');
   #type = select('Type', TYPE_OPTIONS, '', () => this.#start());
-  #list = h('div.key-list', { role: 'group', 'aria-label': 'Keys', onkeydown: (event) => this.#move(event) });
+  #tree = new KeyTree({ onOpen: (key) => this.#show(key), onTick: bulkActions().length > 0 && (() => this.#showTicks()) });
+  #all = h('input', { type: 'checkbox', onchange: () => this.#toggleAll() });
+  #bulk = h('div.actions',
+    bulkActions().map((action) => button(action.label, () => this.#run(action), { kind: action.effect && 'danger' })));
   #summary = h('span', { role: 'status' });
   #more = button('Scan more', () => this.#load(this.#search));
   #detail = h('div.key-detail');
@@ -59,9 +61,11 @@ class KeyBrowser {
     const create = creatableTypes().length > 0 && button('New key', () => this.#create());
     page.actions(create, databasePicker(() => this.#start()));
     this.#text.value = page.parameters.get('match') ?? '';
+    const ticks = bulkActions().length > 0 && h('header', h('label.check.muted', this.#all, 'All matches'), this.#bulk);
+    const footer = h('div.footnote.spread', this.#summary, this.#more);
     page.show(
       h('form.key-search', { role: 'search', onsubmit }, this.#text, this.#type, h('button.primary', 'Search')),
-      h('div.browser', h('div.card', this.#list, h('div.footnote.spread', this.#summary, this.#more)), this.#detail));
+      h('div.browser', h('div.card', ticks, this.#tree.element, footer), this.#detail));
     this.#start();
     const linked = page.parameters.get('key');
     if (linked !== null && /^([0-9a-f]{2})*$/.test(linked)) this.#show(fromHex(linked));
@@ -75,11 +79,13 @@ class KeyBrowser {
   }
 
   #start() {
-    const search = { text: this.#text.value, type: this.#type.value, scan: new KeyScan(), skipped: 0 };
+    const [text, type] = [this.#text.value, this.#type.value];
+    const filters = ['MATCH', isPattern(text) ? text : `*${text}*`, ...(type ? ['TYPE', type] : [])];
+    const search = { text, filters, scan: new KeyScan(), skipped: 0 };
     this.#search = search;
-    this.#rows.clear();
+    this.#tree.clear();
     this.#more.hidden = true;
-    fill(this.#list);
+    this.#showTicks();
     fill(this.#summary, 'Searching…');
     this.#showNothing();
     this.#page.attempt(() => this.#load(search).then(() => this.#showExactMatch(search)));
@@ -89,13 +95,7 @@ class KeyBrowser {
     const { rows, skipped } = await scanPage(search);
     if (search !== this.#search) return;
     search.skipped += skipped;
-    if (this.#rows.size === 0) fill(this.#list);
-    for (const { key, name, type } of rows) {
-      if (this.#rows.has(toHex(key))) continue;
-      const row = h('button', { tabindex: -1, onclick: () => this.#show(key) }, h('code.clip', name), tag(typeName(type)));
-      this.#rows.set(toHex(key), row);
-      this.#list.append(row);
-    }
+    this.#tree.add(rows, search.scan.done);
     this.#summarize();
   }
 
@@ -103,12 +103,12 @@ class KeyBrowser {
   async #showExactMatch(search) {
     if (!search.text || isPattern(search.text)) return;
     const reply = await runOnKey(search.text, ['TYPE', search.text]);
-    const relevant = isError(reply) ? explain(reply.error) && this.#rows.size === 0 : reply.status !== 'none';
+    const relevant = isError(reply) ? explain(reply.error) && this.#tree.size === 0 : reply.status !== 'none';
     if (relevant && search === this.#search) this.#show(search.text);
   }
 
   #summarize() {
-    const { size } = this.#rows;
+    const { size } = this.#tree;
     const { done, missed } = this.#search.scan;
     const full = !done && size >= MAX_LISTED_KEYS;
     this.#more.hidden = done || full;
@@ -116,8 +116,24 @@ class KeyBrowser {
       this.#search.skipped > 0 && `, ${count(this.#search.skipped)} more not readable`,
       missed.length > 0 && `, without those of ${missed.join(', ')}`,
       full && '. Narrow the search to see others.');
-    if (size === 0) fill(this.#list, empty('No keys found', !done && 'The scan has not reached the end yet.'));
-    else if (!this.#list.querySelector('[tabindex="0"]')) this.#list.firstChild.tabIndex = 0;
+    this.#showTicks();
+  }
+
+  #toggleAll() {
+    this.#tree.toggleAll();
+    this.#showTicks();
+  }
+
+  #showTicks() {
+    const { selection, size } = this.#tree;
+    this.#all.checked = selection.prefixes.has('');
+    this.#all.indeterminate = !this.#all.checked && !selection.isEmpty;
+    this.#all.disabled = size === 0;
+    this.#bulk.hidden = selection.isEmpty;
+  }
+
+  async #run(action) {
+    if (await runBulkAction(action, this.#tree.selection, this.#search.filters)) this.#start();
   }
 
   #showNothing() {
@@ -125,25 +141,14 @@ class KeyBrowser {
   }
 
   #show(key) {
-    const id = toHex(key);
-    for (const [other, row] of this.#rows) row.setAttribute('aria-current', String(other === id));
+    this.#tree.highlight(key);
     const panel = keyPanel(key, () => {
-      this.#rows.get(id)?.remove();
-      this.#rows.delete(id);
+      this.#tree.remove(key);
       this.#showNothing();
       this.#summarize();
-      this.#list.querySelector('[tabindex="0"]')?.focus();
+      this.#tree.focus();
     });
     fill(this.#detail, panel);
     panel.scrollIntoView({ block: 'nearest' });
-  }
-
-  /** Moves the focus with the arrow keys. The whole list is a single tab stop. */
-  #move(event) {
-    const next = { ArrowDown: event.target.nextSibling, ArrowUp: event.target.previousSibling }[event.key];
-    if (!next) return;
-    event.preventDefault();
-    for (const row of this.#rows.values()) row.tabIndex = row === next ? 0 : -1;
-    next.focus();
   }
 }

@@ -32,7 +32,8 @@ function slotOf(key) {
   return crc % SLOTS;
 }
 
-function targetOf(key) {
+/** Returns the target that serves a key or a shard channel. */
+export function targetOf(key) {
   if (session.hasStandalonePort) return standalonePort;
   const slot = slotOf(key);
   return owners().find((node) => node.ranges.some(([first, last]) => first <= slot && slot <= last))?.target ?? here;
@@ -77,10 +78,11 @@ export class KeyScan {
     return sizes.reduce((total, replies) => total + firstOrThrow(replies), 0);
   }
 
-  /** Returns `{key, replies}` for the next keys, with the replies to `commands(key)`. A failed step can be repeated. */
-  async step(options, commands) {
+  /** Returns `{key, replies}` for the next wanted keys, with the replies to `commands(key)`. A failed step can be repeated. */
+  async step(options, commands, isWanted = () => true) {
     const [{ target, cursor }, ...others] = this.#parts;
-    const [next, keys] = firstOrThrow(await target.pipeline([['SCAN', cursor, ...options]], { db: this.db }));
+    const [next, all] = firstOrThrow(await target.pipeline([['SCAN', cursor, ...options]], { db: this.db }));
+    const keys = all.filter(isWanted);
     const replies = await target.batch(keys.flatMap(commands), { db: this.db });
     this.#parts = next === '0' ? others : [...others, { target, cursor: next }];
     const each = replies.length / keys.length;

@@ -1,7 +1,9 @@
 """Creating and changing keys, stream groups, indexes, users and backups."""
 
+import json
 import re
 
+import common
 import pytest
 import redis
 from conftest import SCRIPT
@@ -174,3 +176,50 @@ def test_backups(console, start, tmp_path):
     next(tmp_path.glob("*/*.rdb")).write_bytes(b"damaged")
     console.button("Verify").click()
     console.shows("Failed")
+
+
+def test_the_times_that_can_be_restored(console, start, tmp_path):
+    server = start("--backup-destination", str(tmp_path), "--backup-log-interval", "1")
+    windows = lambda: [backup["log"] for backup in json.loads(common.run(server.binary, "backup", "list", tmp_path, "--json"))]
+    common.wait_until("the log is archived", lambda: server("INCR", "n") and any(one["until"] > one["from"] for one in windows()))
+    server.kill()
+    server.start()
+    server("INCR", "n")
+    common.wait_until("a backup ends the gap", lambda: len(windows()) == 2)
+    new, old = windows()
+    console.open(server, "backups")
+    console.shows(f"Gap {old['until']} {new['from']}")
+    console.shows(f"Restorable {old['from']} {old['until']}")
+    console.check_layout()
+
+
+def test_bulk_actions_in_the_key_tree(console, server):
+    page = console.page
+    # As a pattern, the first prefix would match the second. It has more keys than the tree loads at first.
+    server.client.mset({b"*\xff:%d" % n: n for n in range(1500)} | {SCRIPT.encode() + b"\xff:%d" % n: n for n in range(30)})
+    console.open(server, "keys")
+    console.shows("found so far")
+    page.get_by_label(r"Tick folder *\xff:").click()
+    assert page.locator("main img, main script").count() == 0
+    console.check_layout()
+    for answer in "Cancel", "Delete":
+        console.button("Delete keys").click()
+        console.shows("Delete 1,500 keys in db0?", "dialog")
+        expect(console.button("Cancel")).to_be_focused()
+        if answer == "Delete":
+            server("SET", b"*\xff:late", "not confirmed")
+        console.answer(answer)
+    console.shows("1,500 of 1,500 keys deleted", "#toast")
+    assert server("DBSIZE") == 31
+
+    server("MSET", "a:own:1", 1, "a:own:2", 1, "a:read:1", 1, "a:secret:1", 1)
+    server("ACL", "SETUSER", "default", "resetkeys", "~a:own:*", "%R~a:read:*")
+    console.enter("Name or pattern", "a:*:1")
+    console.shows("2 keys, 1 more not readable")
+    page.locator(".key-row button").first.press("Space")
+    console.button("Expire keys").click()
+    console.shows("not readable: 1 key", "dialog")
+    assert "secret" not in page.inner_text("body")
+    console.submit("Set expiry", Seconds=9000)
+    console.shows("1 of 2 keys changed. NOPERM", "dialog")
+    assert [server("TTL", key) > 0 for key in ("a:own:1", "a:own:2", "a:read:1")] == [True, False, False]
