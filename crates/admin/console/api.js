@@ -7,7 +7,7 @@ const POLL_TIMEOUT_MS = 12_000;
 const MAX_BATCH_COMMANDS = 900;
 const MAX_BATCH_CHARACTERS = 200_000;
 
-/** Emits `online`, `offline` and `expired`. */
+/** Emits `online` and `expired`. */
 export const connection = new EventTarget();
 /** The user, the selected database, and the latest INFO fields and cluster nodes, which all views share. */
 export const session = { user: '', canLogOut: false, commands: new Set(), db: 0, server: {}, nodes: [] };
@@ -25,9 +25,10 @@ async function request(path, body, timeoutMs = TIMEOUT_MS) {
     method: body ? 'POST' : 'GET',
     headers: { 'X-Holdfast-Console': '1', 'Content-Type': 'application/json' },
     body: body && JSON.stringify(body),
+    // The end of a subscription must reach the server even if the page is being closed.
+    keepalive: body?.stop,
     signal: AbortSignal.timeout(timeoutMs),
   }).catch(() => {
-    connection.dispatchEvent(new Event('offline'));
     throw new RequestError('The server did not answer.', 0);
   });
   connection.dispatchEvent(new Event(response.status === 401 ? 'expired' : 'online'));
@@ -39,12 +40,15 @@ async function request(path, body, timeoutMs = TIMEOUT_MS) {
 
 export const logIn = (user, password) => request('login', { user, password });
 export const logOut = () => request('logout', {});
-export const loadHistory = () => request('history');
+export const loadStatus = () => request('status', undefined, POLL_TIMEOUT_MS);
+export const loadHistory = (query) => request(`history?${new URLSearchParams(query)}`, undefined, POLL_TIMEOUT_MS);
+export const fetchMessages = (id, stop = false) => request('messages', { id, stop });
 
 export async function loadSession() {
   const reply = await request('session', undefined, POLL_TIMEOUT_MS);
   const { user, can_log_out: canLogOut, commands, has_standalone_port: hasStandalonePort, databases } = reply;
   Object.assign(session, { user, canLogOut, commands: new Set(commands), hasStandalonePort, databases });
+  session.subscribeCommands = reply.subscribe_commands;
 }
 
 /** Returns true if the user may run all these commands. A subcommand is written as `config|get`. */
@@ -98,6 +102,11 @@ export class Target {
   /** Runs one command that does not depend on the selected database. Throws if the reply is an error. */
   async call(...command) {
     return firstOrThrow(await this.pipeline([command], { db: 0 }));
+  }
+
+  /** Runs a command such as SUBSCRIBE on a lasting connection. Returns the id for `fetchMessages`. */
+  async subscribe(...command) {
+    return (await request('subscribe', { node: this.node, whole_cluster: this.wholeCluster, command })).id;
   }
 
   /** Returns the fields of the given INFO sections. */

@@ -62,10 +62,11 @@ function evenTicks(startMs, endMs, width) {
   return times.map((time) => [time, stepMs >= DAY_MS ? day(time) : clock(time)]);
 }
 
-/** Splits samples at missing values, so that a line has a gap there. */
-function segments(samples, field) {
+/** Splits samples at missing values and after pauses, so that a line has a gap there. */
+function segments(samples, field, maxStepMs = Infinity) {
   const runs = [[]];
   for (const sample of samples) {
+    if (sample.time_ms - runs.at(-1).at(-1)?.time_ms > maxStepMs) runs.push([]);
     if (sample[field] === null) runs.push([]);
     else runs.at(-1).push(sample);
   }
@@ -84,7 +85,7 @@ export class Chart {
   #tooltip = h('div.tooltip', { role: 'status' });
   #plot;
 
-  /** The options are `{title, format, axis, showsDates, series: [{field, label, color}]}`. */
+  /** The options are `{title, format, axis, showsDates, maxStepMs, series: [{field, label, color}]}`. */
   constructor(options) {
     this.#options = options;
     const point = (event) => this.#select(this.#scale?.time(event.offsetX) ?? null);
@@ -146,7 +147,7 @@ export class Chart {
 
   #line({ field, color }, filled) {
     const { x, y, bottom } = this.#scale;
-    return segments(this.#samples, field).map((run) => {
+    return segments(this.#samples, field, this.#options.maxStepMs).map((run) => {
       // `h0` makes a single sample visible as a dot.
       const d = `M${run.map((sample) => `${x(sample.time_ms)},${y(sample[field])}`).join('L')}h0`;
       const area = filled && svg(`path.area.${color}`, { d: `${d}V${bottom}H${x(run[0].time_ms)}Z` });

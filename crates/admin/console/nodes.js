@@ -62,6 +62,9 @@ export async function loadNodes() {
   return nodes;
 }
 
+/** Returns the text that names the node with this id. */
+export const nameOf = (id) => session.nodes.find((node) => node.id === id)?.address ?? id.slice(0, 8);
+
 /** Orders nodes so that each primary is followed by its replicas. */
 export function byShard(nodes) {
   const withReplicas = (primary) => [primary, ...nodes.filter((node) => node.primaryId === primary.id)];

@@ -1,12 +1,12 @@
 // The overview: problems, current figures, charts of the last hour and command statistics.
 
-import { inCluster, loadHistory, may, session } from './api.js';
-import { byteAxis, Chart, logarithmicAxis } from './chart.js';
+import { session } from './api.js';
 import { h, refill } from './dom.js';
 import { bytes, compact, count, duration, micros, percent, plural } from './format.js';
-import { databases, infoRows, parseFields, parseInfo, sum } from './replies.js';
+import { INTERVAL_MS, nodeCharts, samplesOf, updateSamples } from './load.js';
+import { databases, infoRows, parseFields, sum } from './replies.js';
 import { numberColumn, table } from './table.js';
-import { clusterTotals, samplesOf } from './totals.js';
+import { clusterTotals } from './totals.js';
 import { card, empty, facts, select, stat } from './widgets.js';
 
 export const overview = {
@@ -19,20 +19,7 @@ export const overview = {
   open,
 };
 
-const INTERVAL_MS = 5000;
 const PERIODS = [[300, 'Last 5 minutes'], [900, 'Last 15 minutes'], [3600, 'Last hour']];
-const line = (field, label, color = 'color-0') => ({ field, label, color });
-const CHARTS = [
-  { title: 'Throughput', format: compact, series: [line('ops_per_sec', 'commands/s')] },
-  {
-    title: 'Latency',
-    format: micros,
-    axis: logarithmicAxis,
-    series: [line('p50_us', 'p50'), line('p99_us', 'p99', 'color-1'), line('p999_us', 'p99.9', 'color-2')],
-  },
-  { title: 'Memory', format: bytes, axis: byteAxis, series: [line('used_memory', 'used')] },
-  { title: 'Clients', format: compact, series: [line('clients', 'connected')] },
-];
 const COLUMNS = [
   { title: 'Command', kind: 'grow', cell: (row) => h('code', row.id.replace('|', ' ').toUpperCase()) },
   numberColumn('Calls', 'calls', count),
@@ -45,41 +32,37 @@ function open(page) {
   const [alerts, stats, server] = [h('div.stack'), h('div.stats'), h('div')];
   const forwarding = session.hasStandalonePort && h('div');
   const cluster = page.node && clusterTotals();
-  const isOther = page.node?.self === false;
-  // Only the node that serves the console has a history with latencies.
-  const charts = CHARTS.filter(({ title }) => !isOther || title !== 'Latency').map((options) => new Chart(options));
+  const charts = nodeCharts();
   const commands = table(COLUMNS, { sortBy: 'Total time', limit: 7, whenEmpty: empty('No commands yet') });
-  let samples = [];
   let period;
-  const draw = () => charts.forEach((chart) => chart.update(samples, period.value * 1000));
+  function draw() {
+    cluster?.draw(period.value * 1000);
+    charts.forEach((chart) => chart.update(samplesOf(page.node?.id), period.value * 1000));
+  }
   page.show(alerts, cluster?.element, cluster && h('h2', `Node ${page.node.name}`), stats,
-    isOther && h('p.muted', 'The charts of another node show only the time in which this view was open.'),
     h('div.columns', charts.map((chart) => chart.element), card('Commands', commands.element), card('Server', server),
       forwarding && card('Standalone port', forwarding)));
 
   page.poll(INTERVAL_MS, async () => {
-    await cluster?.update();
-    const fields = await page.target.info('all');
-    const history = isOther ? { samples: samplesOf(page.node), interval_ms: INTERVAL_MS } : await loadHistory();
-    const state = inCluster() && may('cluster|info') ? parseInfo(await page.target.call('CLUSTER', 'INFO')) : {};
-    samples = history.samples;
+    const shown = await (cluster ? cluster.update() : updateSamples().then(() => samplesOf()));
     if (!period) {
-      period = select('Period', PERIODS, shortestPeriod(history), draw);
+      period = select('Period', PERIODS, shortestPeriod(shown), draw);
       page.actions(period);
     }
-    refill(alerts, problems({ ...fields, ...state }).map((text) => h('p.notice.warn', text)));
-    refill(stats, figures(fields, samples.at(-1), isOther));
+    draw();
+    const fields = await page.target.info('all');
+    refill(alerts, problems(fields).map((text) => h('p.notice.warn', text)));
+    refill(stats, figures(fields, samplesOf(page.node?.id).at(-1)));
     refill(server, serverFacts(fields));
     if (forwarding) refill(forwarding, forwardingFacts(fields));
     const percentiles = (row) => parseFields(fields[`latency_percentiles_usec_${row.id}`] ?? '');
     commands.update(infoRows(fields, /^cmdstat_(.+)/).map((row) => ({ ...row, ...percentiles(row) })));
-    draw();
   });
 }
 
 /** Returns the shortest period that shows all samples, in seconds. */
-function shortestPeriod(history) {
-  const recordedMs = history.samples.length * history.interval_ms;
+function shortestPeriod(samples) {
+  const recordedMs = samples.length * INTERVAL_MS;
   return (PERIODS.find(([seconds]) => seconds * 1000 >= recordedMs) ?? PERIODS.at(-1))[0];
 }
 
@@ -87,7 +70,6 @@ function problems(fields) {
   const nearLimit = fields.maxmemory > 0 && fields.used_memory_dataset > 0.9 * fields.maxmemory;
   return [
     fields.loading === '1' && 'The server is loading its data. Tasks shows the progress.',
-    fields.cluster_state === 'fail' && 'The cluster is down. Topology shows the state of each node.',
     fields.master_link_status === 'down' && 'This replica is not connected to its primary.',
     fields.rdb_last_bgsave_status === 'err' && 'The last snapshot failed. Check the server log.',
     fields.aof_last_write_status === 'err' && 'The append-only file cannot be written. Check the server log.',
@@ -96,12 +78,12 @@ function problems(fields) {
   ].filter(Boolean);
 }
 
-function figures(fields, latest, isOther) {
+function figures(fields, latest) {
   const lookups = Number(fields.keyspace_hits) + Number(fields.keyspace_misses);
   const median = latest?.p50_us == null ? 'idle' : `median ${micros(latest.p50_us)}`;
   return [
     stat('Commands/s', count(latest?.ops_per_sec), `${compact(fields.total_commands_processed)} in total`),
-    !isOther && stat('Latency p99', micros(latest?.p99_us), median),
+    stat('Latency p99', micros(latest?.p99_us), median),
     stat('Memory for data', bytes(fields.used_memory_dataset), fields.maxmemory > 0 ? `of ${bytes(fields.maxmemory)}` : 'no limit'),
     stat('Keys', count(sum(databases(fields), 'keys')), `${compact(sum(databases(fields), 'expires'))} with expiry`),
     stat('Hit rate', percent(fields.keyspace_hits / lookups), `of ${compact(lookups)} lookups`),

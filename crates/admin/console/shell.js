@@ -1,12 +1,11 @@
 // Everything around the views: navigation, connection state, theme and keyboard shortcuts.
 
-import { connection, here, inCluster, isReplica, loadSession, logOut, may, session } from './api.js';
+import { here, inCluster, isReplica, loadSession, logOut, may, session } from './api.js';
 import { backups } from './backups.js';
 import { clients } from './clients.js';
 import { inform } from './dialog.js';
-import { fill, h, setMessage } from './dom.js';
+import { fill, h } from './dom.js';
 import { events } from './events.js';
-import { clock } from './format.js';
 import { hotKeys } from './hotkeys.js';
 import { indexes } from './indexes.js';
 import { keys } from './keys.js';
@@ -14,17 +13,19 @@ import { memory } from './memory.js';
 import { loadNodes } from './nodes.js';
 import { overview } from './overview.js';
 import { Page } from './page.js';
+import { pubSub } from './pubsub.js';
+import { serviceLine } from './service.js';
 import { slowLog } from './slowlog.js';
 import { tasks } from './tasks.js';
 import { terminal } from './terminal.js';
 import { topology } from './topology.js';
 import { transactions } from './transactions.js';
 import { users } from './users.js';
-import { brand, button, facts, icon, status } from './widgets.js';
+import { brand, button, facts, icon } from './widgets.js';
 
 const VIEWS = [
-  overview, topology, keys, indexes, terminal, memory, hotKeys, slowLog, clients, transactions, tasks, events, backups,
-  users,
+  overview, topology, keys, indexes, terminal, memory, hotKeys, slowLog, clients, pubSub, transactions, tasks, events,
+  backups, users,
 ];
 const SHORTCUTS = 9;
 const HEARTBEAT_MS = 5000;
@@ -32,14 +33,17 @@ const THEME_KEY = 'holdfast-theme';
 
 /** Shows the console. Returns a function that stops its timers and listeners. */
 export async function showShell(app) {
-  await heartbeat();
   const controller = new AbortController();
+  const service = serviceLine(controller.signal);
+  // During an outage, the first commands may wait until they time out.
+  fill(app, h('main.centered', service));
+  await heartbeat();
   const options = { signal: controller.signal };
   const views = VIEWS.filter((view) => may(...view.needs) && (view.isOffered?.() ?? true));
   const links = views.map((view, index) =>
     h('a', { href: `#${view.id}` }, icon(view.icon), view.title,
       index < SHORTCUTS && h('kbd', { 'aria-hidden': 'true' }, index + 1)));
-  const { node, banner } = connectionState(options);
+  const node = h('p.node.muted', describeNode());
   const content = h('div');
   let page;
 
@@ -62,10 +66,10 @@ export async function showShell(app) {
   }
 
   const sidebar = h('header.sidebar', brand(), node, h('nav', { 'aria-label': 'Views' }, links), account(views));
-  fill(app, h('div.shell', sidebar, h('main', banner, content)));
+  fill(app, h('div.shell', sidebar, h('main', service, content)));
   addEventListener('hashchange', route, options);
   addEventListener('keydown', (event) => shortcut(event, views), options);
-  const timer = setInterval(() => document.hidden || heartbeat(), HEARTBEAT_MS);
+  const timer = setInterval(() => document.hidden || heartbeat().then(() => fill(node, describeNode())), HEARTBEAT_MS);
   route();
   return () => {
     clearInterval(timer);
@@ -80,28 +84,13 @@ async function heartbeat() {
     else await loadSession();
     if (inCluster() && may('cluster|nodes')) await loadNodes();
   } catch {
-    // The connection events report a lost connection, and the open view reports other errors.
+    // The first line of the page reports a lost connection, and the open view reports other errors.
   }
 }
 
 function describeNode() {
   const { role, tcp_port: port } = session.server;
   return role && `${isReplica() ? 'Replica' : 'Primary'}${inCluster() ? ' in cluster' : ''} · port ${port}`;
-}
-
-function connectionState(options) {
-  const node = h('div.node');
-  const banner = h('p.notice.warn.offline', { role: 'alert' });
-  let lastAnswerMs;
-  function show(online) {
-    if (online) lastAnswerMs = Date.now();
-    fill(node, online ? status('good', 'Connected') : status('bad', 'Disconnected'), h('p.muted', describeNode()));
-    setMessage(banner, online ? '' : `The server has not answered since ${clock(lastAnswerMs)}. Reconnecting…`);
-  }
-  connection.addEventListener('online', () => show(true), options);
-  connection.addEventListener('offline', () => show(false), options);
-  show(true);
-  return { node, banner };
 }
 
 function account(views) {
@@ -136,6 +125,7 @@ function help(views) {
     ['Leave a field or close a dialog', h('kbd', 'Esc')],
     ['Read the values of a chart', h('kbd', '← →')],
     ['Move through keys, completions or history', h('kbd', '↑ ↓')],
+    ['Tick a key or a folder', h('kbd', 'Space')],
     ['Complete a command', h('kbd', 'Tab')],
     ['Show this list', h('kbd', '?')],
   ]));

@@ -17,7 +17,7 @@ def test_login_and_restricted_user(console, server):
     console.shows("password is wrong")
     console.check_layout()
     console.enter("Password", "secret")
-    expect(page.locator("nav a")).to_have_count(12)
+    expect(page.locator("nav a")).to_have_count(13)
     console.button("Log out").click()
 
     page.get_by_label("User").fill("reader")
