@@ -1,7 +1,7 @@
 // The topology view: primaries, replicas and replication lag, and the slots and the shape of a cluster.
 
 import { here, inCluster, may } from './api.js';
-import { h, refill, setMessage } from './dom.js';
+import { h, refill } from './dom.js';
 import { bytes, count, duration, plural } from './format.js';
 import { askAll, byShard, loadNodes, nodeName, SLOTS } from './nodes.js';
 import { infoRows, parseInfo, toObject } from './replies.js';
@@ -37,7 +37,7 @@ const OFFSET = { title: 'Offset', kind: 'number detail', cell: (node) => count(n
 const LAG = { title: 'Lag', kind: 'number', cell: (node) => node.replica && bytes(Math.max(0, node.lag)) };
 
 function openCluster(page) {
-  const [stats, map, problem] = [h('div.stats'), h('div.padded.stack'), h('p.notice.bad', { hidden: true })];
+  const [stats, map] = [h('div.stats'), h('div.padded.stack')];
   const risk = h('div.notice.warn', { hidden: true });
   const shape = h('div', { hidden: !may('cluster|status') });
   const members = table([
@@ -54,7 +54,7 @@ function openCluster(page) {
   const moves = migrationTable();
   const movesCard = card('Running migrations', moves.element);
   const legend = h('div.legend', h('span', swatch('neutral.moving'), 'Incoming slots'));
-  page.show(problem, stats, risk, shape, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
+  page.show(stats, risk, shape, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
 
   page.poll(REFRESH_MS, async () => {
     const requests = [loadNodes(), here.call('CLUSTER', 'SHARDS'), here.call('CLUSTER', 'INFO').then(parseInfo)];
@@ -66,11 +66,11 @@ function openCluster(page) {
       const { role, draining, up } = report?.nodes.find(({ id }) => id === node.id) ?? {};
       return { ...node, role, state: draining && up ? DRAINING : node.state, buttons: nodeButtons(node, report, page) };
     });
-    setMessage(problem, cluster.cluster_fail_reason && `The cluster is down: ${cluster.cluster_fail_reason}`);
     const warning = cluster.cluster_placement_warning;
     const risks = report?.risks ?? (warning ? [warning] : []);
     refill(risk, h('h2', 'Single points of failure'), h('ul', risks.map((text) => h('li', `${text}.`))));
-    risk.hidden = risks.length === 0;
+    // During an outage, a list of what could fail would only distract.
+    risk.hidden = risks.length === 0 || cluster.cluster_state !== 'ok' || cluster.cluster_slots_ok < SLOTS;
     refill(stats, clusterFigures(cluster, rows));
     refill(shape, report && shapeCard(report, page));
     refill(map, slotMap(nodes, running));
@@ -82,13 +82,10 @@ function openCluster(page) {
 
 function clusterFigures(cluster, rows) {
   const online = rows.filter((node) => node.state[0] === 'good').length;
-  const serving = online === rows.length ? status('good', 'Healthy') : status('warn', 'Degraded');
-  const state = cluster.cluster_state === 'ok' ? serving : status('bad', 'Down');
   return [
-    stat('Cluster', state, `epoch ${cluster.cluster_current_epoch}`),
     stat('Nodes online', `${online} of ${rows.length}`, plural(cluster.cluster_size, 'shard')),
     stat('Slots served', count(cluster.cluster_slots_ok), `of ${count(SLOTS)}`),
-    stat('Voters', count(cluster.cluster_raft_voters), `term ${count(cluster.cluster_raft_term)}`),
+    stat('Voters', count(cluster.cluster_raft_voters), `term ${count(cluster.cluster_raft_term)}, epoch ${cluster.cluster_current_epoch}`),
   ];
 }
 
@@ -119,7 +116,7 @@ function clusterRows(nodes, shards, cluster, primaries) {
 
 /** Returns the bytes that a replica has not acknowledged. Both offsets are from one reply of its primary. */
 function lag(node, fields = {}) {
-  const link = infoRows(fields, /^slave(\d+)$/).find((row) => node.address === `${row.ip}:${row.port}`);
+  const link = infoRows(fields, /^slave(\d+)$/).find((row) => row.node_id === node.id);
   return link?.state === 'online' ? fields.master_repl_offset - link.offset : undefined;
 }
 

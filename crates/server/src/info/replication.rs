@@ -81,6 +81,9 @@ fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
             gauge("lag", Seconds, replica.silent_ms(s.steady_ms) / 1000)
                 .help("Time since the replica's last acknowledgment."),
         ];
+        if let Some(id) = &replica.who.node {
+            rows.push(text("node_id", id.clone()).help("ID of the replica in the cluster."));
+        }
         if let Some(codec) = replica.codec {
             let compressed = replica.compressed_bytes.load(Ordering::Relaxed);
             let uncompressed = replica.uncompressed_bytes.load(Ordering::Relaxed);
