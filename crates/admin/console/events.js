@@ -1,7 +1,8 @@
-// The history of the cluster, as one node has seen it.
+// The history of the cluster, as one node has seen it. Another node supplies the time before that node started.
 
-import { inCluster } from './api.js';
+import { inCluster, session } from './api.js';
 import { dateTime } from './format.js';
+import { askAll, nameOf } from './nodes.js';
 import { table } from './table.js';
 import { card, empty, searchField } from './widgets.js';
 
@@ -17,15 +18,28 @@ export const events = {
     const list = table([
       { title: 'Time', kind: 'narrow', cell: (event) => dateTime(event.time_ms / 1000) },
       { title: 'Event', kind: 'wrap', cell: (event) => event.description },
-    ], { limit: 1000, whenEmpty: empty('No event matches') });
-    let all = [];
-    const draw = () =>
+      page.node && { title: 'Seen by', kind: 'narrow minor', cell: (event) => nameOf(event.node.id) },
+    ].filter(Boolean), { limit: 2000, whenEmpty: empty('No event matches') });
+    let [own, others] = [[], []];
+    const startMs = (log) => log[0]?.time_ms ?? Infinity;
+    function draw() {
+      const all = [...others.filter((event) => event.time_ms < startMs(own)), ...own].reverse();
       list.update(all.filter(({ description }) => description.toLowerCase().includes(filter.value.toLowerCase())));
+    }
     const filter = searchField('Filter events', draw);
-    page.show(card('Since this node started', list.element, filter));
+    page.show(card('Newest first', list.element, filter));
     page.poll(2000, async () => {
-      all = JSON.parse(await page.target.call('CLUSTER', 'EVENTS')).reverse();
+      const before = startMs(own);
+      own = await loadEvents(page.target, page.node);
+      if (page.node && startMs(own) !== before) {
+        const answers = await askAll(session.nodes, async (target, node) => ({ log: await loadEvents(target, node) }));
+        [others] = answers.map(({ log = [] }) => log).sort((a, b) => startMs(a) - startMs(b));
+      }
       draw();
     });
   },
 };
+
+async function loadEvents(target, node) {
+  return JSON.parse(await target.call('CLUSTER', 'EVENTS')).map((event) => ({ ...event, node }));
+}
