@@ -63,7 +63,7 @@ export async function loadNodes() {
 }
 
 /** Returns the text that names the node with this id. */
-export const nameOf = (id) => session.nodes.find((node) => node.id === id)?.address ?? id.slice(0, 8);
+export const nameOf = (id) => session.nodes.find((node) => node.id === id)?.name ?? id.slice(0, 8);
 
 /** Orders nodes so that each primary is followed by its replicas. */
 export function byShard(nodes) {

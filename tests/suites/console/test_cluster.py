@@ -154,3 +154,50 @@ def test_a_plan_uses_the_names_of_the_nodes_and_warns(console, cluster):
     console.shows("Remove gamma from the cluster", "dialog .steps")
     console.shows("cannot fail over automatically", "dialog")
     expect(console.page.locator("dialog")).not_to_contain_text(spare.address)
+
+
+def test_the_whole_cluster_before_and_during_an_outage(console, cluster):
+    page = console.page
+    console.expected_errors = "status of 50[234]|net::ERR_"
+    options = ["--cluster-require-full-coverage", "no", "--cluster-failover-time", "2000"]
+    first, second = cluster.add(*options), cluster.add(*options, "--admin-port", "0")
+    # As in Docker Compose, clients know the replica under another address than its primary does.
+    replica = cluster.add(*options, "--cluster-announce-client-port", "1234")
+    cluster.form(shards=2)
+    clients = [socket.create_connection((node.host, node.port)) for node in (first, second) for _ in range(100)]
+    console.open(replica, "topology")
+    console.shows(re.compile(r"Replica\s+In sync.*0 B"))
+
+    # The names "bar" and "foo" belong to the first and the second shard.
+    console.open(replica, "pubsub")
+    page.get_by_label("Subscribe to").select_option(label="Shard channel")
+    console.enter("Channel or pattern", "foo")
+    console.shows("Subscribed to foo")
+    second("SPUBLISH", "foo", "from afar")
+    console.shows("from afar")
+    first("SET", "bar", 1)
+    second("SET", "foo", 1)
+    console.open(replica, "keys")
+    page.get_by_label("All matches").check()
+    console.button("Delete keys").click()
+    console.answer("Delete")
+    console.shows("2 of 2 keys deleted", "#toast")
+
+    console.open(replica, "overview")
+    console.shows(re.compile(r"Total clients\s+connected\s+2[01]\d"))
+    for client in clients:
+        client.close()
+    console.shows("Serving clients", ".service.good")
+    second("CLIENT", "PAUSE", 100_000, "WRITE")
+    console.shows(f"{second.address}: Writes are paused", ".service.bad")
+
+    replica.kill()
+    replica.start()
+    console.open(replica, "events")
+    console.shows(f"{second.address} has joined")
+    second.kill()
+    console.shows("Outage: some keys are not served", ".service")
+    expect(page.locator("main > :first-child")).to_have_css("background-color", "rgb(189, 47, 47)")
+    console.check_layout()
+    first.kill()
+    console.shows("Outage: clients are not served", ".service.bad")

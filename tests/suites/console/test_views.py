@@ -3,6 +3,7 @@
 import re
 import socket
 
+import common
 from conftest import SCRIPT
 from playwright.sync_api import expect
 
@@ -61,7 +62,7 @@ def test_values_of_every_type(console, server):
         (["HSET", b"hash", SCRIPT, b"\xfe"], "\\xfe"),
         (["SADD", b"set", SCRIPT], SCRIPT),
         (["ZADD", b"zset", 2.125, "member"], "2.125"),
-        (["XADD", b"stream", "*", "field", "a b"], 'field "a b"'),
+        (["XADD", b"stream", "*", "field", "a b", SCRIPT, b"\xfe"], re.compile(r"field\na b\n<img.*\n\\xfe")),
         (["ARSET", b"array", 2**60 + 1, "far"], str(2**60 + 1)),
         (["VADD", b"vectors", "VALUES", 2, 1, 0, "north"], "north"),
         (["FT.SUGADD", b"titles", "abc", 5], "2.5"),
@@ -134,7 +135,7 @@ def test_changing_a_key_with_the_keyboard(console, server):
     console.shows("3 keys, 1 more not readable")
     page.keyboard.type("/user:*\n")
     console.shows("2 keys")
-    for name in ["Tab", "Tab", "Tab", "ArrowDown", "Enter"]:
+    for name in ["Tab", "Tab", "Tab", "Tab", "ArrowDown", "ArrowDown", "Enter"]:
         page.keyboard.press(name)
     console.shows("second", ".value")
 
@@ -238,7 +239,7 @@ def test_cluster(console, cluster):
     source, target, last = (cluster.add() for _ in range(3))
     cluster.form_with_redis_cli(replicas=0)
     console.open(source, "topology")
-    console.shows("Healthy")
+    console.shows("Serving clients", ".service.good")
     source("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 99, "NODE", target("CLUSTER", "MYID"))
     console.shows("0–99, 5461–10922")
     console.shows("5,562", ".slot-map")
@@ -263,7 +264,7 @@ def test_the_whole_cluster_from_a_replica(console, cluster):
     replica = cluster.add("--standalone-port", "6403")
     cluster.meet(replica)
     console.open(replica, "topology")
-    console.shows("Healthy")
+    console.shows("3 of 3")
     console.shows(second.address)
     replica("CLUSTER", "REPLICATE", first("CLUSTER", "MYID"))
     console.shows("Replica in cluster", ".node")
@@ -289,6 +290,12 @@ def test_the_whole_cluster_from_a_replica(console, cluster):
     second("SELECT", 7)
     assert second("DBSIZE") == 0
 
+    with socket.create_connection(("127.0.0.1", 6401), timeout=60) as client:
+        client.sendall(b"SUBSCRIBE news\r\n")
+        client.recv(100)
+        console.open(replica, "pubsub")
+        console.shows("news 1 Watch")
+
     console.open(replica, "overview")
     console.shows(re.compile(r"Forwarded requests\s+[1-9]"))
     console.shows(re.compile(r"Failed\s+0"))
@@ -310,3 +317,26 @@ def test_a_running_save_shows_its_progress(console, server):
     server("CONFIG", "SET", "rdb-key-save-delay", 0)
     console.shows(re.compile(r"Unsaved changes\s+0"))
     expect(bar).to_have_count(0)
+
+
+def test_pub_sub(console, server):
+    page = console.page
+    listener = server.client.pubsub()
+    listener.subscribe(b"raw\xff")
+    console.open(server, "pubsub")
+    console.enter("Channel or pattern", "<*")
+    console.shows("Subscribed to <*")
+    server("PUBLISH", SCRIPT, SCRIPT + "\u202e" + "€" * 1000)
+    console.shows(rf"{SCRIPT}\xe2\x80\xae€€", ".messages")
+    console.shows("KiB in all")
+    assert page.locator("main img, main script").count() == 0
+    console.check_layout()
+
+    console.click_in_row("raw", "Watch")
+    console.shows(r"Subscribed to raw\xff")
+    console.button("Publish").click()
+    page.get_by_label("Read escapes").check()
+    console.save("Publish", Channel=r"raw\xff", Message="hello")
+    console.shows("hello", ".messages")
+    console.open(server, "tasks")
+    common.wait_until("the console has unsubscribed", lambda: server("PUBLISH", b"raw\xff", "") + server("PUBLISH", "<", "") == 1)
