@@ -35,6 +35,7 @@ def operate(*command):
 def check_shape(status, shard_count):
     """Checks a reply to CLUSTER STATUS, and describes the spread of the memory."""
     nodes = {node["id"]: node for node in status["nodes"]}
+    assert status["serving"], status
     assert status["state"] == "steady" and len(status["shards"]) == shard_count and not status["risks"], status
     assert all(node["up"] and node["used_memory"] for node in nodes.values()), status
     for shard in status["shards"]:

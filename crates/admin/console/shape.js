@@ -49,7 +49,7 @@ export function shapeCard(report, page) {
     facts([
       ['State', status(...STATES[report.state])],
       ['Goal', shape ? describeShape(shape) : 'None. The cluster does not heal itself.'],
-      report.risks.length === 0 && ['Risks', 'No single failure would stop a shard or the cluster.'],
+      report.serving && report.risks.length === 0 && ['Risks', 'No single failure would stop a shard or the cluster.'],
       ['Versions', `${[...versions].join(', ')} at feature level ${report.feature_level}`],
       ...running.map((text) => ['In progress', text]),
     ]),

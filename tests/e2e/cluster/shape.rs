@@ -47,7 +47,7 @@ fn the_shards_double_and_shrink_again_on_sigterm() -> Result<()> {
     let check = |cluster: &Cluster, shards| {
         assert_even(&wait_for_shape(cluster, shards, 2 * shards)?);
         wait_for_status(cluster, "no zone is a risk", |status| {
-            list(&status["risks"]).is_empty()
+            status["serving"] == true && list(&status["risks"]).is_empty()
         })
     };
     launch(&mut cluster, few..many)?;

@@ -116,7 +116,8 @@ pub fn wait(client: &mut ClusterClient<'_>, goal: &Goal<'_>, blocked_timeout: Du
         let status = client.status_from_any()?;
         let have_left = !status.nodes.iter().any(|node| goal.leaving.contains(&node.id));
         let is_up = status.serving && (!goal.needs_all_nodes || status.down_nodes().is_empty());
-        if is_up && have_left && !goal.leaving.is_empty() {
+        // A drain that has ended must not count as failed, because its caller might undo it.
+        if have_left && !goal.leaving.is_empty() {
             return Ok(status);
         }
         let has_work = !have_left || !status.plan.steps.is_empty();

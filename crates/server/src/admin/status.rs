@@ -82,7 +82,15 @@ pub(super) fn own_problem(server: &Server) -> Option<ServiceProblem> {
         let reason = "This replica is not connected to its primary, so its data may be old.";
         return (!server.replication.follower.is_up()).then(|| problem(ServiceState::Degraded, reason));
     }
-    write_obstacle(&server.engine).map(|reason| problem(ServiceState::NoWrites, reason))
+    let wait = || {
+        Some(format!(
+            "Writes wait, because {}.",
+            server.cluster.get()?.in_sync.blocked_reason()?
+        ))
+    };
+    write_obstacle(&server.engine)
+        .or_else(wait)
+        .map(|reason| problem(ServiceState::NoWrites, reason))
 }
 
 fn read_obstacle(server: &Server) -> Option<String> {
