@@ -64,7 +64,7 @@ export class KeyScan {
   #parts;
 
   constructor() {
-    const running = owners().filter((node) => !this.missed.includes(node.name)).map((node) => node.target);
+    const running = owners().filter((node) => !node.flags.includes('fail')).map((node) => node.target);
     this.#parts = (running.length > 0 ? running : [anyPrimary()]).map((target) => ({ target, cursor: '0' }));
   }
 

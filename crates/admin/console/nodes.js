@@ -14,7 +14,11 @@ const names = new Map();
 // That command waits for a node that hangs, but a view must not.
 const NAMES_TIMEOUT_MS = 2000;
 
-const noteNames = (report) => report.nodes.forEach((node) => names.set(node.id, node.name));
+/** Remembers the names in a reply to CLUSTER STATUS, and returns it. */
+export function noteNames(report) {
+  report.nodes.forEach((node) => names.set(node.id, node.name));
+  return report;
+}
 
 async function nameNodes(nodes) {
   if (nodes.some((node) => !names.has(node.id)) && may('cluster|status')) {

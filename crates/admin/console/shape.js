@@ -4,6 +4,7 @@ import { here, may, Target } from './api.js';
 import { askForm, confirmAction, inform } from './dialog.js';
 import { h } from './dom.js';
 import { plural } from './format.js';
+import { noteNames } from './nodes.js';
 import { button, card, facts, status, toast } from './widgets.js';
 
 const MAX_ATTEMPTS = 20;
@@ -29,7 +30,7 @@ async function ask(...words) {
 }
 
 /** Returns the reply to CLUSTER STATUS, or nothing if the user may not run it. */
-export const loadReport = () => (may('cluster|status') ? ask('STATUS') : undefined);
+export const loadReport = () => (may('cluster|status') ? ask('STATUS').then(noteNames) : undefined);
 
 /** Shows the shape, the work in progress, and the actions on the whole cluster. */
 export function shapeCard(report, page) {
