@@ -107,7 +107,7 @@ fn rules_lose_nothing_beside_other_writers_and_slow_readers() -> Result<()> {
     const SAMPLES: usize = 600;
     let server = Server::start(Role::Subject, &Options::new().threads(4))?;
     let client = &mut server.connect()?;
-    // Reading the large series narrows the lock of a destination's shard.
+    // Reading the large series narrows the lock of a destination's stripe.
     let large: String = (0..5000)
         .map(|time| format!(" {{sum:0}}large {time} 1"))
         .collect();

@@ -94,7 +94,7 @@ pub fn run(
     Ok((slots, count, base))
 }
 
-/// Returns the slots whose keys are all on this node. All shards must be locked, so that no key moves meanwhile.
+/// Returns the slots whose keys are all on this node. All stripes must be locked, so that no key moves meanwhile.
 fn complete_slots(replication: &Replication) -> Result<SlotSet> {
     let engine = &replication.engine;
     if engine.is_loading() || (engine.role.is_replica() && !replication.follower.is_whole()) {

@@ -1,8 +1,8 @@
 //! The control runtime: one thread that runs the asynchronous background tasks of the whole process (ADR 0060).
 //!
-//! A task must never block on a shard lock, a data file or DNS, because that would stop all other tasks. It passes such
-//! work to [`crate::blocking`]. A panic is fatal in a task of [`spawn`], because nothing else would do its work. The
-//! owner of a task of [`spawn_owned`] gets an error instead.
+//! A task must never block on a stripe lock, a data file or DNS, because that would stop all other tasks. It passes
+//! such work to [`crate::blocking`]. A panic is fatal in a task of [`spawn`], because nothing else would do its work.
+//! The owner of a task of [`spawn_owned`] gets an error instead.
 //!
 //! Must not know: what the tasks do.
 

@@ -1,6 +1,6 @@
 //! Holds: shared or exclusive marks on keys or on the whole node, which last across round trips.
 //!
-//! Each shard of the keyspace has one [`HoldTable`] under its lock. Only the participant changes the tables. Other
+//! Each stripe of the keyspace has one [`HoldTable`] under its lock. Only the participant changes the tables. Other
 //! commands, expiry and eviction read them.
 //!
 //! Must not know: messages, records, the state of a transaction.
@@ -39,15 +39,15 @@ pub enum Mode {
 }
 
 /// The participant's access to the keyspace.
-pub trait Shards {
-    /// Calls `visit` with the table of the key's shard, under its lock. For [`Target::Node`], visits every table.
+pub trait Stripes {
+    /// Calls `visit` with the table of the key's stripe, under its lock. For [`Target::Node`], visits every table.
     fn visit(&mut self, target: &Target, visit: impl FnMut(&mut HoldTable));
 
     /// Returns `true` if this node group owns the slot and has all its keys.
     fn serves(&self, slot: u16) -> bool;
 }
 
-/// The holds on the keys of one shard, and the transactions that wait for them.
+/// The holds on the keys of one stripe, and the transactions that wait for them.
 #[derive(Debug, Default)]
 pub struct HoldTable {
     /// The claims on each target, oldest first. No inner map is empty.
@@ -63,7 +63,7 @@ struct Claim {
 }
 
 impl HoldTable {
-    /// Returns `true` if no transaction holds or awaits a key of this shard. Most commands need only this test.
+    /// Returns `true` if no transaction holds or awaits a key of this stripe. Most commands need only this test.
     pub fn is_empty(&self) -> bool {
         self.claims.is_empty()
     }

@@ -6,7 +6,7 @@
 //! primary      the inputs of one node group's primary      action    its outputs
 //! coordinator  runs requests, decides, answers RESOLVE     message   what primaries send to each other
 //! participant  takes holds, votes, commits                 records   what a node group logs
-//! outbox       applies the reply gate and the lease        holds     the hold table of one shard
+//! outbox       applies the reply gate and the lease        holds     the hold table of one stripe
 //! simulation   a seeded test with faults and seeded bugs   ids       names of groups, transactions and grants
 //! ```
 //!
@@ -39,7 +39,7 @@ mod records;
 mod simulation;
 
 pub use action::{Action, Barrier, Failure, Job, Replies};
-pub use holds::{HoldTable, Holds, Mode, Shards, Target};
+pub use holds::{HoldTable, Holds, Mode, Stripes, Target};
 pub use ids::{Grant, GroupId, Term, TransactionId};
 pub use limits::{Limits, Usage};
 pub use message::{Message, Refusal, Step, Work};

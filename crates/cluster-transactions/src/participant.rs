@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use crate::outbox::Outbox;
 use crate::{
-    Action, Grant, GroupId, Holds, Job, Limits, Message, Record, Refusal, Shards, Step, Target, Term,
+    Action, Grant, GroupId, Holds, Job, Limits, Message, Record, Refusal, Step, Stripes, Target, Term,
     TransactionId, Verdict, Work,
 };
 use waiting::Handoff;
@@ -31,7 +31,7 @@ const HOLD_OVERHEAD_BYTES: usize = 800;
 pub(crate) struct Participant<S> {
     group: GroupId,
     pub limits: Limits,
-    shards: S,
+    stripes: S,
     now_ticks: u64,
     last_grant: Grant,
     /// The parts, oldest first.
@@ -71,8 +71,8 @@ enum State {
     Committing,
 }
 
-impl<S: Shards> Participant<S> {
-    pub fn new(group: GroupId, term: Term, limits: Limits, shards: S) -> Self {
+impl<S: Stripes> Participant<S> {
+    pub fn new(group: GroupId, term: Term, limits: Limits, stripes: S) -> Self {
         let term = if seeded_bug!(GrantOmitsTerm) {
             Term::default()
         } else {
@@ -81,7 +81,7 @@ impl<S: Shards> Participant<S> {
         Self {
             group,
             limits,
-            shards,
+            stripes,
             now_ticks: 0,
             last_grant: Grant { term, number: 0 },
             parts: BTreeMap::new(),
@@ -94,7 +94,7 @@ impl<S: Shards> Participant<S> {
     /// Takes over a part that was prepared in an earlier term, and asks for its decision.
     pub fn restore(&mut self, id: TransactionId, grant: Grant, work: Work, out: &mut Outbox) {
         for (target, &mode) in work.holds.iter().filter(|_| !seeded_bug!(RecoveryOmitsHolds)) {
-            self.shards.visit(target, |table| {
+            self.stripes.visit(target, |table| {
                 table.enqueue(id, target, mode);
                 table.grant(id, target);
             });
@@ -191,7 +191,7 @@ impl<S: Shards> Participant<S> {
             part.state = State::Committing;
             out.push(Action::Commit(part.job(id), part.commands.clone(), record));
             for target in part.holds.keys().filter(|_| seeded_bug!(ReleasesBeforeCommit)) {
-                self.shards.visit(target, |table| table.remove(id, target));
+                self.stripes.visit(target, |table| table.remove(id, target));
             }
         }
     }
@@ -289,7 +289,7 @@ impl<S: Shards> Participant<S> {
     fn release(&mut self, id: TransactionId) {
         if let Some(part) = self.parts.remove(&id) {
             for target in part.holds.keys() {
-                self.shards.visit(target, |table| table.remove(id, target));
+                self.stripes.visit(target, |table| table.remove(id, target));
             }
             self.bytes -= part.bytes();
             self.has_changed = true;

@@ -10,8 +10,8 @@ use crate::coordinator::{Coordinator, OwnCommit};
 use crate::outbox::Outbox;
 use crate::participant::Participant;
 use crate::{
-    Action, Barrier, Failure, GroupId, Job, Limits, Message, OpenRecords, Record, Shards, Step, Target, Term,
-    TransactionId, Usage, Work,
+    Action, Barrier, Failure, GroupId, Job, Limits, Message, OpenRecords, Record, Step, Stripes, Target,
+    Term, TransactionId, Usage, Work,
 };
 
 /// The transactions of one primary during one [`Term`].
@@ -38,12 +38,12 @@ pub enum Verdict {
     Abort,
 }
 
-impl<S: Shards> Primary<S> {
+impl<S: Stripes> Primary<S> {
     /// Creates the state machine after a promotion or a restart. The hold tables must be empty. On return, they contain
     /// the holds of the prepared transactions in `records`.
-    pub fn new(group: GroupId, term: Term, limits: Limits, shards: S, records: &OpenRecords) -> Self {
+    pub fn new(group: GroupId, term: Term, limits: Limits, stripes: S, records: &OpenRecords) -> Self {
         let mut coordinator = Coordinator::new(group, term, limits);
-        let mut participant = Participant::new(group, term, limits, shards);
+        let mut participant = Participant::new(group, term, limits, stripes);
         let mut out = Outbox::new(group, limits.gated);
         for record in records.iter().cloned() {
             match record {
@@ -135,7 +135,7 @@ impl<S: Shards> Primary<S> {
         self.participant.begin_handoff(number, slots, &mut self.out);
     }
 
-    /// Ends a handoff, after it was cancelled or [`Shards::serves`] reflects the new owner.
+    /// Ends a handoff, after it was cancelled or [`Stripes::serves`] reflects the new owner.
     pub fn end_handoff(&mut self, number: u64) {
         self.participant.end_handoff(number);
     }

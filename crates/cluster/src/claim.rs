@@ -139,7 +139,7 @@ async fn discard_migrated_keys(cluster: Arc<Cluster>) {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     let slots = migrated_slots(&cluster.view());
-    // Use a job, because `abandon` needs a lock that the removal of keys holds while it waits for a shard.
+    // Use a job, because `abandon` needs a lock that the removal of keys holds while it waits for a stripe.
     if !slots.is_empty()
         && let Err(error) = holdfast_base_threads::blocking(move || react::abandon(&cluster, &slots)).await
     {

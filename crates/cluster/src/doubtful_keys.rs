@@ -52,7 +52,7 @@ pub(crate) fn reconcile(cluster: &Arc<Cluster>) {
     });
 }
 
-/// Checks that an import into `incoming` would replace none of these keys. It scans shards, so it may block.
+/// Checks that an import into `incoming` would replace none of these keys. It scans stripes, so it may block.
 ///
 /// # Errors
 /// Returns a slot that has such keys.

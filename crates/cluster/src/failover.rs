@@ -25,7 +25,7 @@ use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_replication::primary::ReplicaStage;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 use parking_lot::Mutex;
 
 use super::{in_sync, react};
@@ -56,7 +56,7 @@ pub struct FailoverRequest {
 #[derive(Debug, Default)]
 pub struct ManualFailover {
     came: Mutex<Option<FailoverRequest>>,
-    /// The running failover. The lock may be held while waiting for a shard, so a task must not take it.
+    /// The running failover. The lock may be held while waiting for a stripe, so a task must not take it.
     running: Mutex<Option<ActiveFailover>>,
     /// The epochs of the failovers that are known not to be committed, until [`reconcile`] ends them.
     failed: Mutex<Vec<u64>>,
@@ -266,7 +266,7 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
             return true;
         }
         // Stop waiting for `running` at the deadline. This lock can stay held for a long time: its holder may itself be
-        // waiting for a shard that a slow script has locked.
+        // waiting for a stripe that a slow script has locked.
         let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
@@ -351,8 +351,8 @@ fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
 /// Blocks all further writes and returns `true` if the replica has the whole log. Returns `false` for a replica that is
 /// not replicating from this node, because its offset may refer to another primary's log.
 fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, stop: &WriteStop) -> bool {
-    let _all = cluster.engine.keyspace.lock(&ShardSet::All);
-    // Changes to function libraries are logged without taking a shard lock, so they must be blocked separately.
+    let _all = cluster.engine.keyspace.lock(&StripeSet::All);
+    // Changes to function libraries are logged without taking a stripe lock, so they must be blocked separately.
     let _functions = cluster.engine.scripts.libraries.change();
     let replica = cluster.replication.primary.replica(request.to);
     let follows =
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn shutdown_times_out_on_shards_locked_by_a_script() {
+    fn shutdown_times_out_on_stripes_locked_by_a_script() {
         let cluster = &single_node();
         let view = cluster.view();
         let epoch = view.my_node_group().expect("a shard").epoch;

@@ -25,7 +25,7 @@ use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 
 use super::{cluster_wide, doubtful_keys, history, in_sync, migration, obsolete, stray_keys};
@@ -80,10 +80,10 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
             );
         }
     }
-    // Wait for the running commands to finish by locking each shard once. A command that takes its locks after that is
+    // Wait for the running commands to finish by locking each stripe once. A command that takes its locks after that is
     // routed again with the new view.
-    for shard in 0..cluster.engine.keyspace.shard_count() {
-        drop(cluster.engine.keyspace.lock_one(shard as u16));
+    for stripe in 0..cluster.engine.keyspace.stripe_count() {
+        drop(cluster.engine.keyspace.lock_one(stripe as u16));
     }
     cluster
         .engine
@@ -258,7 +258,7 @@ pub fn redirect_waiters(cluster: &Cluster) {
     redirect_waiters_with(cluster, None);
 }
 
-/// Implements [`redirect_waiters`]. The caller holds either all shards, as `all`, or none.
+/// Implements [`redirect_waiters`]. The caller holds either all stripes, as `all`, or none.
 fn redirect_waiters_with(cluster: &Cluster, mut all: Option<&mut Locked<'_>>) {
     let view = cluster.view();
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
@@ -396,7 +396,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let (Run::Data(handler), Some(frame)) = (entry.run, frame.frame()) else {
         return;
     };
-    let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
+    let mut all = cluster.engine.keyspace.lock(&StripeSet::All);
     if cluster.engine.role.is_replica() {
         // Cancel the pending flush, because this node is a replica again and gets its data from a new primary. If the
         // flush stayed pending, it would delete that data when this node is next promoted.

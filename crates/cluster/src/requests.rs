@@ -93,7 +93,7 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
     match request {
         NodeRequest::GiveSlot { slot, to } => {
             let to = NodeId::parse(&to).ok_or_else(|| PlaneError::Failed(format!("Unknown node {to}")))?;
-            // Use a job, because this locks shards, and because writes must stay paused if the caller disconnects.
+            // Use a job, because this locks stripes, and because writes must stay paused if the caller disconnects.
             let job = blocking(move || control::block_on(slot_owner::give(&cluster, slot, to)));
             job.await
                 .map_err(|error| PlaneError::Unknown(error.to_string()))?

@@ -48,7 +48,7 @@ pub fn suspend_import(cluster: &Arc<Cluster>, slot: u16) -> Pending<()> {
 /// Returns the first database from `first_db` on that has keys in `slot`. The caller must hold no locks.
 pub fn database_with_keys(cluster: &Cluster, slot: u16, first_db: u32) -> Option<u32> {
     let keyspace = &cluster.engine.keyspace;
-    let locked = keyspace.lock_one(keyspace.shard_of(slot));
+    let locked = keyspace.lock_one(keyspace.stripe_of(slot));
     (first_db..keyspace.databases()).find(|db| slots::count(&locked, *db, slot) > 0)
 }
 

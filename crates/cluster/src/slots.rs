@@ -1,5 +1,5 @@
-//! Counts and lists the keys of hash slots. All keys of a slot are in one shard, which holds only a few slots. Finding
-//! the keys therefore requires scanning only that shard.
+//! Counts and lists the keys of hash slots. All keys of a slot are in one stripe, which holds only a few slots. Finding
+//! the keys therefore requires scanning only that stripe.
 //!
 //! Must not know: which node owns a slot.
 
@@ -10,15 +10,15 @@ use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
 use parking_lot::Mutex;
 
-/// Returns the number of keys of a slot in one database. The slot's shard must be locked.
+/// Returns the number of keys of a slot in one database. The slot's stripe must be locked.
 pub fn count(locked: &Locked<'_>, db: u32, slot: u16) -> usize {
-    let table = &locked.shard_ref(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
+    let table = &locked.stripe_ref(locked.keyspace().stripe_of(slot)).dbs[db as usize].table;
     table.iter().filter(|entry| key_slot(entry.key()) == slot).count()
 }
 
 /// Remembers where the previous CLUSTER GETKEYSINSLOT found its first key, so that the next call can start there. A
 /// resharding tool repeatedly lists a few keys and moves them. Without this cursor, each call would rescan the part of
-/// the shard that has no keys of the slot left.
+/// the stripe that has no keys of the slot left.
 #[derive(Debug, Default)]
 pub struct SlotCursor {
     /// The slot and the scan cursor.
@@ -26,9 +26,9 @@ pub struct SlotCursor {
 }
 
 impl SlotCursor {
-    /// Returns up to `most` keys of a slot in one database. The slot's shard must be locked.
+    /// Returns up to `most` keys of a slot in one database. The slot's stripe must be locked.
     pub fn keys(&self, locked: &Locked<'_>, db: u32, slot: u16, most: usize) -> Vec<Box<[u8]>> {
-        let table = &locked.shard_ref(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
+        let table = &locked.stripe_ref(locked.keyspace().stripe_of(slot)).dbs[db as usize].table;
         let (last_slot, resume_at) = *self.position.lock();
         let mut keys = Vec::new();
         // Scan from the saved cursor first. If that scan finds too few keys, scan again from cursor 0.
@@ -57,13 +57,13 @@ impl SlotCursor {
     }
 }
 
-/// Returns those of `slots` that have keys in any database, locking one shard at a time.
+/// Returns those of `slots` that have keys in any database, locking one stripe at a time.
 pub fn with_keys(keyspace: &Keyspace, slots: &SlotSet) -> SlotSet {
-    let shards: BTreeSet<u16> = slots.iter().map(|slot| keyspace.shard_of(slot)).collect();
+    let stripes: BTreeSet<u16> = slots.iter().map(|slot| keyspace.stripe_of(slot)).collect();
     let mut found = SlotSet::new();
-    for shard in shards {
-        let locked = keyspace.lock_for_step(shard);
-        for db in locked.shard_ref(shard).dbs.iter() {
+    for stripe in stripes {
+        let locked = keyspace.lock_for_step(stripe);
+        for db in locked.stripe_ref(stripe).dbs.iter() {
             let used = db.table.iter().map(|entry| key_slot(entry.key()));
             used.filter(|slot| slots.contains(*slot))
                 .for_each(|slot| found.insert(slot));
@@ -72,22 +72,22 @@ pub fn with_keys(keyspace: &Keyspace, slots: &SlotSet) -> SlotSet {
     found
 }
 
-/// Returns the total number of keys, locking one shard at a time.
+/// Returns the total number of keys, locking one stripe at a time.
 pub fn total(keyspace: &Keyspace) -> u64 {
-    let shard = |shard: u16| {
-        let locked = keyspace.lock_one(shard);
-        let dbs = &locked.shard_ref(shard).dbs;
+    let stripe = |stripe: u16| {
+        let locked = keyspace.lock_one(stripe);
+        let dbs = &locked.stripe_ref(stripe).dbs;
         dbs.iter().map(|db| db.table.len() as u64).sum::<u64>()
     };
-    (0..keyspace.shard_count() as u16).map(shard).sum()
+    (0..keyspace.stripe_count() as u16).map(stripe).sum()
 }
 
-/// Returns the number of keys in each slot, locking one shard at a time.
+/// Returns the number of keys in each slot, locking one stripe at a time.
 pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_cluster_state::SLOTS)].into_boxed_slice();
-    for shard in 0..keyspace.shard_count() {
-        let locked = keyspace.lock_one(shard as u16);
-        for db in locked.shard_ref(shard as u16).dbs.iter() {
+    for stripe in 0..keyspace.stripe_count() {
+        let locked = keyspace.lock_one(stripe as u16);
+        for db in locked.stripe_ref(stripe as u16).dbs.iter() {
             for entry in db.table.iter() {
                 counts[usize::from(key_slot(entry.key()))] += 1;
             }
@@ -96,11 +96,11 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
     counts
 }
 
-/// Returns the number of keys in each slot. All shards must be locked.
+/// Returns the number of keys in each slot. All stripes must be locked.
 pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_cluster_state::SLOTS)].into_boxed_slice();
-    for shard in 0..keyspace.shard_count() {
-        for db in locked.shard_ref(shard as u16).dbs.iter() {
+    for stripe in 0..keyspace.stripe_count() {
+        for db in locked.stripe_ref(stripe as u16).dbs.iter() {
             for entry in db.table.iter() {
                 counts[usize::from(key_slot(entry.key()))] += 1;
             }

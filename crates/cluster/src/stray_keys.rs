@@ -1,5 +1,5 @@
-//! Removes stray keys. A key is a stray if this node no longer owns its slot, or imported the slot only partly. Shards
-//! are scanned one at a time, and the shard lock is released after each small batch of removals.
+//! Removes stray keys. A key is a stray if this node no longer owns its slot, or imported the slot only partly. Stripes
+//! are scanned one at a time, and the stripe lock is released after each small batch of removals.
 //!
 //! Must not know: why the keys are unwanted.
 
@@ -19,32 +19,32 @@ const BATCH_KEYS: usize = 64;
 /// Time budget for one call of `Search::turn`. The call may exceed it by one batch.
 const TURN_TIME_BUDGET: Duration = Duration::from_millis(5);
 
-/// Keys that were found in one shard and are to be removed.
+/// Keys that were found in one stripe and are to be removed.
 #[derive(Debug, Default)]
 pub struct Found {
-    shard: u16,
+    stripe: u16,
     keys: Vec<(u32, Box<[u8]>)>,
 }
 
-/// Returns the keys in `shard` that belong to one of `slots`.
-fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
-    if !slots.iter().any(|slot| keyspace.shard_of(slot) == shard) {
+/// Returns the keys in `stripe` that belong to one of `slots`.
+fn find(keyspace: &Keyspace, stripe: u16, slots: &SlotSet) -> Found {
+    if !slots.iter().any(|slot| keyspace.stripe_of(slot) == stripe) {
         return Found::default();
     }
-    let locked = keyspace.lock_one(shard);
+    let locked = keyspace.lock_one(stripe);
     let mut keys = Vec::new();
-    for (db, data) in (0..).zip(locked.shard_ref(shard).dbs.iter()) {
+    for (db, data) in (0..).zip(locked.stripe_ref(stripe).dbs.iter()) {
         let all = data.table.iter().map(|entry| entry.key());
         keys.extend(
             all.filter(|key| slots.contains(key_slot(key)))
                 .map(|key| (db, key.into())),
         );
     }
-    Found { shard, keys }
+    Found { stripe, keys }
 }
 
 /// Removes one batch of the keys in `found`. A key is kept if `wanted` returns `true` for its slot. `wanted` is called
-/// while the shard is locked.
+/// while the stripe is locked.
 fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u16) -> bool) {
     let Some((db, _)) = found.keys.last() else { return };
     let db = *db;
@@ -53,7 +53,7 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
     let other = batch.iter().rposition(|(d, _)| *d != db).map_or(0, |at| at + 1);
     let mine = batch.split_off(other);
     found.keys.append(&mut batch);
-    let mut locked = engine.keyspace.lock_for_step(found.shard);
+    let mut locked = engine.keyspace.lock_for_step(found.stripe);
     let keys: Vec<_> = mine
         .iter()
         .filter(|(_, key)| !wanted(key_slot(key)))
@@ -68,20 +68,20 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
 #[derive(Debug, Default)]
 pub struct Search {
     found: Found,
-    next_shard: usize,
-    /// The slots covered by the current pass over the shards.
+    next_stripe: usize,
+    /// The slots covered by the current pass over the stripes.
     round: SlotSet,
 }
 
 impl Search {
-    /// Restarts the scan from the first shard. Call this whenever this node loses slots, because shards that were
+    /// Restarts the scan from the first stripe. Call this whenever this node loses slots, because stripes that were
     /// already scanned may contain keys of those slots.
     pub fn restart(&mut self) {
         *self = Self::default();
     }
 
     /// Continues the scan for a few milliseconds, and removes the keys that it finds in `slots`. Skips any slot for
-    /// which `wanted` returns `true`. Returns `None` until all shards are scanned, and then the slots that are now
+    /// which `wanted` returns `true`. Returns `None` until all stripes are scanned, and then the slots that are now
     /// empty.
     pub fn turn(
         &mut self,
@@ -96,26 +96,26 @@ impl Search {
                 remove(engine, w, &mut self.found, &wanted);
                 continue;
             }
-            let shards = engine.keyspace.shard_count();
-            if self.next_shard == 0 {
+            let stripes = engine.keyspace.stripe_count();
+            if self.next_stripe == 0 {
                 self.round.clone_from(slots);
             }
-            if self.next_shard >= shards {
-                self.next_shard = 0;
+            if self.next_stripe >= stripes {
+                self.next_stripe = 0;
                 return Some(std::mem::take(&mut self.round)).filter(|round| !round.is_empty());
             }
-            self.found = find(&engine.keyspace, self.next_shard as u16, &self.round);
-            self.next_shard += 1;
+            self.found = find(&engine.keyspace, self.next_stripe as u16, &self.round);
+            self.next_stripe += 1;
         }
         None
     }
 }
 
 /// Removes all keys in `slots`. Works in batches, and lets other connections run between them. Stops early if `is_over`
-/// returns `true`. `is_over` may be called while a shard is locked.
+/// returns `true`. `is_over` may be called while a stripe is locked.
 pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() -> bool) {
-    for shard in 0..engine.keyspace.shard_count() as u16 {
-        let mut found = find(&engine.keyspace, shard, &slots);
+    for stripe in 0..engine.keyspace.stripe_count() as u16 {
+        let mut found = find(&engine.keyspace, stripe, &slots);
         while !found.keys.is_empty() {
             if is_over() {
                 return;
@@ -130,20 +130,20 @@ pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() 
     }
 }
 
-/// Removes all keys of these slots from every database. Their shards must be locked.
+/// Removes all keys of these slots from every database. Their stripes must be locked.
 pub fn flush_slots(w: &mut Worker, locked: &mut Locked<'_>, slots: &SlotSet) {
-    let shards: BTreeSet<u16> = slots
+    let stripes: BTreeSet<u16> = slots
         .iter()
-        .map(|slot| locked.keyspace().shard_of(slot))
+        .map(|slot| locked.keyspace().stripe_of(slot))
         .collect();
-    for shard in shards {
-        flush_slots_of_shard(w, locked, shard, slots);
+    for stripe in stripes {
+        flush_slots_of_stripe(w, locked, stripe, slots);
     }
 }
 
-fn flush_slots_of_shard(w: &mut Worker, locked: &mut Locked<'_>, shard: u16, slots: &SlotSet) {
-    for db in 0..locked.shard_ref(shard).dbs.len() {
-        let all = locked.shard_ref(shard).dbs[db]
+fn flush_slots_of_stripe(w: &mut Worker, locked: &mut Locked<'_>, stripe: u16, slots: &SlotSet) {
+    for db in 0..locked.stripe_ref(stripe).dbs.len() {
+        let all = locked.stripe_ref(stripe).dbs[db]
             .table
             .iter()
             .map(|entry| entry.key());

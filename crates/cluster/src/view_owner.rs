@@ -2,7 +2,7 @@
 //! applies the newest view. Other threads request a round, and may wait for its end.
 //!
 //! A caller waits for a round and not for a Raft index, because the view also changes without a new entry, and CLUSTER
-//! RESET restarts the index. This is a thread and not a task, because applying a view locks the shards.
+//! RESET restarts the index. This is a thread and not a task, because applying a view locks the stripes.
 //!
 //! Must not know: what applying a view means, why the view changed.
 

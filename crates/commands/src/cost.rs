@@ -1,5 +1,5 @@
 //! The cost of a command. The engine uses it to predict which calls will be slow, and then locks only their keys instead
-//! of whole shards (ADR 0038). A wrong prediction affects only latency.
+//! of whole stripes (ADR 0038). A wrong prediction affects only latency.
 //!
 //! Must not know: sessions, threads, any single command.
 
@@ -14,7 +14,7 @@ pub(crate) const STRING_BYTES_PER_ELEMENT: usize = 256;
 
 /// What the running time of a command grows with, apart from the size of a single argument or element.
 ///
-/// There is no default, because a slow command that is declared too cheap delays every other key of its shards.
+/// There is no default, because a slow command that is declared too cheap delays every other key of its stripes.
 #[derive(Clone, Copy, Debug)]
 pub enum Cost {
     /// The time is constant, or logarithmic in the size of a value.

@@ -96,10 +96,10 @@ pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) ->
     }
 }
 
-/// Returns `true` if the command must lock all shards. This is necessary when [`find_keys`] cannot determine all of the
-/// command's keys in advance.
-pub fn needs_all_shards<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> bool {
-    spec.flags.has(Flags::ALL_SHARDS) || (spec.key_grammar.has_patterns() && sort_reads_other_keys(argv))
+/// Returns `true` if the command must lock all stripes. This is necessary when [`find_keys`] cannot determine all of
+/// the command's keys in advance.
+pub fn needs_all_stripes<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> bool {
+    spec.flags.has(Flags::ALL_STRIPES) || (spec.key_grammar.has_patterns() && sort_reads_other_keys(argv))
 }
 
 /// Returns the argument index of the database number `n` in `COPY source destination [DB n] [REPLACE]`. If DB is given

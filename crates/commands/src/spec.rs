@@ -157,12 +157,12 @@ bit_set! {
         MOVABLEKEYS = 21, "movablekeys";
         /// The command is allowed even while the server is busy with a script that has exceeded its time limit.
         ALLOW_BUSY = 22, "allow_busy";
-        /// The command locks every shard, because its keys are not known in advance. This flag is specific to Holdfast
+        /// The command locks every stripe, because its keys are not known in advance. This flag is specific to Holdfast
         /// and has no Redis name.
-        ALL_SHARDS = 23, "";
-        /// The command locks the shards one at a time, like SCAN. This flag is specific to Holdfast and has no Redis
+        ALL_STRIPES = 23, "";
+        /// The command locks the stripes one at a time, like SCAN. This flag is specific to Holdfast and has no Redis
         /// name.
-        SHARD_BY_SHARD = 25, "";
+        STRIPE_BY_STRIPE = 25, "";
         /// The command is intended for use between servers or in tests. This flag appears in COMMAND DOCS, but not in
         /// COMMAND INFO.
         SYSCMD = 24, "";
@@ -191,8 +191,8 @@ bit_set! {
         /// The command is used for health checks. When writes are refused because of a disk error or data loss, this
         /// command fails too, so that monitoring notices the problem.
         HEALTH_CHECK = 36, "";
-        /// This server command uses no data. A transaction or script locks all shards for any other server command.
-        NO_SHARDS = 37, "";
+        /// This server command uses no data. A transaction or script locks all stripes for any other server command.
+        NO_STRIPES = 37, "";
         /// The command moves keys to another node, so it runs locally while its slot is migrating or importing.
         MIGRATES_KEYS = 38, "";
         /// The key argument is a cursor that only selects a slot. Routing does not check whether such a key exists.

@@ -1,7 +1,7 @@
 //! A test fixture that runs commands without a server. It has a fresh keyspace, a manually controlled clock and a
 //! seeded random generator.
 //!
-//! Like the server, the fixture locks only the shards of a command's declared keys. A handler that accesses an
+//! Like the server, the fixture locks only the stripes of a command's declared keys. A handler that accesses an
 //! undeclared key therefore fails in tests too.
 //!
 //! Must not know: individual commands.
@@ -11,14 +11,14 @@
 use holdfast_resp::{OwnedFrame, Proto, Reply, RespValue, decode_value, encode_command, split_args};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::{Class, Effects};
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::args::Args;
 use crate::ctx::{Command, Ctx, KeyWait, Outcome, Propagation};
 use crate::error::CmdError;
-use crate::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use crate::key_positions::{KeyRefs, find_keys, needs_all_stripes};
 use crate::limits::Limits;
 use crate::spec::{Flags, Spec};
 
@@ -56,7 +56,7 @@ pub(crate) enum Ran {
 }
 
 impl Fixture {
-    /// Creates a fixture with four databases, 16 shards and the clock at 1000000 ms. All events are recorded.
+    /// Creates a fixture with four databases, 16 stripes and the clock at 1000000 ms. All events are recorded.
     pub(crate) fn new() -> Self {
         let effects = Effects {
             // Exclude the `Overwritten` and `TypeChanged` events, because another event always reports the same change.
@@ -199,9 +199,9 @@ impl Fixture {
         self.with_data(|data| data.peek(key.as_bytes()).map_or("none", |value| value.encoding()))
     }
 
-    /// Calls `work` with every shard locked. Any effects of the call are added to `self.effects`.
+    /// Calls `work` with every stripe locked. Any effects of the call are added to `self.effects`.
     pub(crate) fn with_data<R>(&mut self, work: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
-        let mut locked = self.keyspace.lock(&ShardSet::All);
+        let mut locked = self.keyspace.lock(&StripeSet::All);
         let mut data = Data::new(
             &mut locked,
             self.db,
@@ -224,7 +224,7 @@ impl Fixture {
         }
         let mut locked = self
             .keyspace
-            .lock(&shards_of(&self.keyspace, command.spec, &frame));
+            .lock(&stripes_of(&self.keyspace, command.spec, &frame));
         let mut log = Propagation::default();
         let mut data = Data::new(
             &mut locked,
@@ -298,17 +298,17 @@ fn find(argv: &[&[u8]]) -> &'static Command {
         .unwrap_or_else(|| panic!("no command {:?}", argv[0].escape_ascii().to_string()))
 }
 
-fn shards_of(keyspace: &Keyspace, spec: &Spec, frame: &holdfast_resp::Frame<'_>) -> ShardSet {
-    if spec.flags.has(Flags::ALL_SHARDS) || needs_all_shards(spec, frame) {
-        return ShardSet::All;
+fn stripes_of(keyspace: &Keyspace, spec: &Spec, frame: &holdfast_resp::Frame<'_>) -> StripeSet {
+    if spec.flags.has(Flags::ALL_STRIPES) || needs_all_stripes(spec, frame) {
+        return StripeSet::All;
     }
-    let (mut set, mut keys) = (ShardSet::none(), KeyRefs::new());
-    if spec.flags.has(Flags::SHARD_BY_SHARD) {
+    let (mut set, mut keys) = (StripeSet::none(), KeyRefs::new());
+    if spec.flags.has(Flags::STRIPE_BY_STRIPE) {
         set.add(0);
     }
     let _malformed = find_keys(spec, frame, &mut keys);
     for key in keys {
-        set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
+        set.add(keyspace.stripe_of(keyspace.hash(frame.arg(key.index as usize)).slot));
     }
     set
 }

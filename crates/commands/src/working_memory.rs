@@ -4,7 +4,7 @@
 //! waits for its turn to continue without it. Only one command does so at a time, so the total stays below twice the
 //! limit, plus `UNRESERVED_BYTES` per thread. The outcome of a command never depends on other commands.
 //!
-//! Waiting cannot deadlock, because the command that has the turn already holds its shards and takes no other lock.
+//! Waiting cannot deadlock, because the command that has the turn already holds its stripes and takes no other lock.
 //!
 //! Must not know: what the memory is used for.
 
@@ -38,7 +38,7 @@ struct SharedReserve {
 
 impl WorkingMemory {
     /// Starts the count for a command that may take `limit_bytes`. A thread must have only one at a time.
-    /// It must lock no shard after the first [`Self::take`].
+    /// It must lock no stripe after the first [`Self::take`].
     pub fn new(limit_bytes: usize) -> Self {
         Self::sharing(&RESERVE, limit_bytes)
     }

@@ -125,7 +125,7 @@ table! {
         "Minimum CPU percentage for defragmentation.");
     ActiveDefragCycleUs, active_defrag_cycle: Duration =>
         Directive::new("active-defrag-cycle-us", micros(0, 100_000), "500",
-        "Microseconds after which defragmentation unlocks a shard.");
+        "Microseconds after which defragmentation unlocks a stripe.");
     ActiveDefragIgnoreBytes, active_defrag_ignore_bytes: u64 =>
         Directive::new("active-defrag-ignore-bytes", bytes(1, SIZE_MAX), "104857600",
         "Minimum wasted bytes to start defragmentation.");

@@ -117,7 +117,7 @@ impl Config {
     /// Sets all pairs or none, and returns the directives whose value changed, in the order given.
     ///
     /// `local_client` is true if the client is on this machine. It matters for `enable-protected-configs local`.
-    /// `prepare` adds the effects of the change. Neither it nor the effects may wait for a shard lock, because a
+    /// `prepare` adds the effects of the change. Neither it nor the effects may wait for a stripe lock, because a
     /// transaction that holds one can be waiting to start its own update.
     ///
     /// # Errors

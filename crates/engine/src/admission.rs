@@ -26,14 +26,14 @@ use crate::worker::Worker;
 /// The stage of execution at which a command is checked.
 #[derive(Clone, Copy, Debug)]
 pub enum Moment<'a, 'k> {
-    /// The caller has not tried to lock the command's shards yet.
+    /// The caller has not tried to lock the command's stripes yet.
     BeforeLock,
-    /// The shards are locked. Slot owners and roles may have changed while the caller waited for the locks, but cannot
+    /// The stripes are locked. Slot owners and roles may have changed while the caller waited for the locks, but cannot
     /// change now.
     Locked(&'a Locked<'k>),
     /// The handler of a data command is about to run.
     Run,
-    /// The command has run, and its shards are still locked.
+    /// The command has run, and its stripes are still locked.
     Done {
         /// Whether the command may have changed data.
         wrote: bool,
@@ -88,7 +88,7 @@ pub struct ScriptState {
     pub wrote: bool,
     /// The hash slot of the keys that the script has declared or used.
     pub slot: Option<u16>,
-    /// Whether the keys of the next command were checked for holds earlier. Their shards have been locked since.
+    /// Whether the keys of the next command were checked for holds earlier. Their stripes have been locked since.
     pub is_key_cleared: bool,
 }
 

@@ -5,7 +5,7 @@
 //! the log contains a DEL for each expiry.
 //!
 //! Only data commands and commands declared as `LOGGED` are applied. Other commands change no data and are skipped.
-//! Running them could do harm: SAVE would wait for shards that this thread holds, and SHUTDOWN would stop the server.
+//! Running them could do harm: SAVE would wait for stripes that this thread holds, and SHUTDOWN would stop the server.
 //!
 //! Must not know: files, sockets, where the commands come from.
 
@@ -19,14 +19,14 @@ use holdfast_commands::args::Args;
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_resp::{Frame, OwnedFrame, Proto, parse_i64};
 use holdfast_storage::cold::ColdError;
-use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, Locked, StripeSet};
 use holdfast_storage::user_data;
 
 use crate::acl::Acl;
 use crate::client::Client;
 use crate::execute::{self, Caller, Change, ChangeKind};
-use crate::locking::{self, add_shards_of_queue};
-use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_shards};
+use crate::locking::{self, add_stripes_of_queue};
+use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_stripes};
 use crate::session::{ServerCommands, Session};
 use crate::worker::Worker;
 use crate::{Engine, blocking, memory};
@@ -87,7 +87,7 @@ pub struct Applier {
     session: Session,
     queue: Option<LoggedTransaction>,
     in_batch: usize,
-    /// A flag that tells the applier to stop. The thread that sets it must hold all shard locks.
+    /// A flag that tells the applier to stop. The thread that sets it must hold all stripe locks.
     stop: Option<Arc<AtomicBool>>,
     /// Number of skipped commands. `skipped_logged_at` is when they were last reported.
     skipped: u64,
@@ -111,7 +111,7 @@ impl Applier {
     }
 
     /// Creates an applier for a primary's stream. `client` is the connection to the primary. To stop the applier, set
-    /// `stop` while holding all shard locks. This guarantees that no further command is applied.
+    /// `stop` while holding all stripe locks. This guarantees that no further command is applied.
     pub fn mirror(
         engine: &Arc<Engine>,
         commands: &Weak<dyn ServerCommands>,
@@ -240,7 +240,7 @@ impl Applier {
         }
     }
 
-    /// Returns `true` if the applier has been told to stop. The result cannot change while the caller holds a shard
+    /// Returns `true` if the applier has been told to stop. The result cannot change while the caller holds a stripe
     /// lock.
     fn is_stopped(&self) -> bool {
         self.stop
@@ -248,7 +248,7 @@ impl Applier {
             .is_some_and(|stop| stop.load(Ordering::Acquire))
     }
 
-    /// Swaps in `twin`, a separately loaded keyspace, as the server's data. Notifies the affected clients. All shards
+    /// Swaps in `twin`, a separately loaded keyspace, as the server's data. Notifies the affected clients. All stripes
     /// must be locked.
     pub fn exchange(&mut self, mut locked: Locked<'_>, twin: Keyspace) {
         self.w.begin_batch();
@@ -261,7 +261,7 @@ impl Applier {
         self.w.end_batch();
     }
 
-    /// Removes all keys and releases their memory before it returns. All shards must be locked.
+    /// Removes all keys and releases their memory before it returns. All stripes must be locked.
     pub fn discard(&mut self, mut locked: Locked<'_>) {
         self.w.begin_batch();
         let change = Change::begin(&mut self.w, ChangeKind::Write);
@@ -414,19 +414,19 @@ impl Applier {
             // client.
             return self.skip_command(error, &queue.raw);
         }
-        let shards = add_shards_of_queue(&self.w.engine.keyspace, &queue.commands, ShardSet::none());
-        self.apply(shards, &queue.raw, |this, locked| this.run_queue(&queue, locked))
+        let stripes = add_stripes_of_queue(&self.w.engine.keyspace, &queue.commands, StripeSet::none());
+        self.apply(stripes, &queue.raw, |this, locked| this.run_queue(&queue, locked))
     }
 
-    /// Calls `run` with `shards` locked, and appends `raw` to a replica's log before it unlocks them.
+    /// Calls `run` with `stripes` locked, and appends `raw` to a replica's log before it unlocks them.
     fn apply(
         &mut self,
-        shards: ShardSet,
+        stripes: StripeSet,
         raw: &[u8],
         run: impl FnOnce(&mut Self, &mut Locked<'_>) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
         let engine = self.w.engine_handle();
-        let mut locked = engine.keyspace.lock(&self.at_least_one(shards));
+        let mut locked = engine.keyspace.lock(&self.at_least_one(stripes));
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
@@ -467,11 +467,11 @@ impl Applier {
         }
     }
 
-    /// Makes a replica lock at least one shard, by adding shard 0 to an empty `set`. A snapshot needs every shard lock
-    /// to start. Holding one lock therefore keeps a snapshot from starting while the command is being logged.
-    fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
-        if let ShardSet::Some(shards) = &set
-            && shards.is_empty()
+    /// Makes a replica lock at least one stripe, by adding stripe 0 to an empty `set`. A snapshot needs every stripe
+    /// lock to start. Holding one lock therefore keeps a snapshot from starting while the command is being logged.
+    fn at_least_one(&self, mut set: StripeSet) -> StripeSet {
+        if let StripeSet::Some(stripes) = &set
+            && stripes.is_empty()
             && self.w.source == Source::Mirror
         {
             set.add(0);
@@ -485,8 +485,8 @@ impl Applier {
         frame: Frame<'_>,
         raw: &[u8],
     ) -> Result<(), ApplyError> {
-        let shards = locking::shards_of(&self.w.engine.keyspace, entry, &frame);
-        self.apply(shards, raw, |this, locked| this.run_locked(entry, frame, locked))
+        let stripes = locking::stripes_of(&self.w.engine.keyspace, entry, &frame);
+        self.apply(stripes, raw, |this, locked| this.run_locked(entry, frame, locked))
     }
 
     fn run_locked(
@@ -528,11 +528,13 @@ impl Applier {
             self.react();
             return result;
         }
-        let shards = match locks_all_shards(entry) {
-            true => ShardSet::All,
-            false => ShardSet::none(),
+        let stripes = match locks_all_stripes(entry) {
+            true => StripeSet::All,
+            false => StripeSet::none(),
         };
-        self.apply(shards, raw, |this, locked| this.serve(entry, frame, Some(locked)))
+        self.apply(stripes, raw, |this, locked| {
+            this.serve(entry, frame, Some(locked))
+        })
     }
 
     fn serve(
@@ -581,8 +583,8 @@ impl Applier {
         }
     }
 
-    /// Appends a command to the replica's own log. The caller must hold a shard lock. The offset is not noted in the
-    /// shards, because a replica's readers do not wait at the reply gate for the primary's writes.
+    /// Appends a command to the replica's own log. The caller must hold a stripe lock. The offset is not noted in the
+    /// stripes, because a replica's readers do not wait at the reply gate for the primary's writes.
     fn log(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
             self.w.engine.log.append_applied(Some(self.session.db), raw);

@@ -1,10 +1,10 @@
 //! Blocking and unblocking of clients in BLPOP and similar commands.
 //!
-//! A waiter is queued on each of its keys. The queue lives in the key's shard and is protected by the shard's lock, so
-//! clients blocked on different keys are independent. The `serve` module answers waiters when their keys change.
+//! A waiter is queued on each of its keys. The queue lives in the key's stripe and is protected by the stripe's lock,
+//! so clients blocked on different keys are independent. The `serve` module answers waiters when their keys change.
 //!
-//! Lock order: shards, then a waiter's `wait_state`, then the tables of WAIT clients and of scheduled retries. A thread
-//! must hold a waiter's `wait_state` lock to run the waiter's command or to answer it.
+//! Lock order: stripes, then a waiter's `wait_state`, then the tables of WAIT clients and of scheduled retries. A
+//! thread must hold a waiter's `wait_state` lock to run the waiter's command or to answer it.
 
 mod acknowledged;
 mod alarms;
@@ -108,7 +108,7 @@ impl Blocking {
     }
 
     /// Adds a client to the wait queue of each of its keys. Called when a blocking command finds no data. The keys'
-    /// shards must still be locked.
+    /// stripes must still be locked.
     pub fn enter(&self, locked: &mut Locked<'_>, client: &Arc<Client>, blocked: &Blocked<'_>) -> Arc<Waiter> {
         let waiter = self.enqueue(locked, client, blocked, None);
         self.clients.fetch_add(1, Ordering::Relaxed);
@@ -147,7 +147,7 @@ impl Blocking {
             has_timeout: wait.timeout_ms.is_some(),
             key_arguments: wait.keys.clone(),
             place,
-            shards: locked.held(),
+            stripes: locked.held(),
             receipt: receipt.cloned().map(Box::new),
             probe,
             ..Waiter::new(client, entry, resolved(args, &wait.resolved), proto, muted)
@@ -155,7 +155,7 @@ impl Blocking {
         let waiting: Waiting = Arc::clone(&waiter) as Waiting;
         for key in waiter.keys() {
             locked
-                .shard(keyspace.shard_of(key_slot(key)))
+                .stripe(keyspace.stripe_of(key_slot(key)))
                 .wait_for(db, key, place, &waiting);
         }
         if let Some(retry_ms) = wait.retry_ms {
@@ -184,8 +184,8 @@ impl Blocking {
 
     /// Unblocks a client and sends it `reply`, which may be empty. `wait_state` is the guard of `waiter.wait_state`.
     ///
-    /// If `locked` is `Some`, it must cover the shards of the waiter's keys. If it is `None`, the caller must not hold
-    /// any shard lock.
+    /// If `locked` is `Some`, it must cover the stripes of the waiter's keys. If it is `None`, the caller must not hold
+    /// any stripe lock.
     fn finish(
         &self,
         waiter: &Waiter,
@@ -205,12 +205,12 @@ impl Blocking {
         drop(wait_state);
         self.alarms.clear(waiter);
         for key in waiter.keys() {
-            let shard = keyspace.shard_of(key_slot(key));
+            let stripe = keyspace.stripe_of(key_slot(key));
             match &mut locked {
-                Some(locked) => locked.shard(shard).stop_waiting(waiter.db, key, waiter.place),
+                Some(locked) => locked.stripe(stripe).stop_waiting(waiter.db, key, waiter.place),
                 None => {
-                    let mut locked = keyspace.lock_one(shard);
-                    locked.shard(shard).stop_waiting(waiter.db, key, waiter.place);
+                    let mut locked = keyspace.lock_one(stripe);
+                    locked.stripe(stripe).stop_waiting(waiter.db, key, waiter.place);
                 }
             }
         }
@@ -251,11 +251,11 @@ pub fn waiting_for_keys(clients: &Clients) -> impl Iterator<Item = Arc<Waiter>> 
 /// Returns the keys that clients are blocked on. The caller must hold no locks.
 pub fn awaited(keyspace: &Keyspace) -> Vec<Key> {
     let mut keys = Vec::new();
-    for shard in 0..keyspace.shard_count() as u16 {
-        let locked = keyspace.lock_one(shard);
+    for stripe in 0..keyspace.stripe_count() as u16 {
+        let locked = keyspace.lock_one(stripe);
         keys.extend(
             locked
-                .shard_ref(shard)
+                .stripe_ref(stripe)
                 .all_awaited()
                 .map(|(db, key)| (db, key.into())),
         );

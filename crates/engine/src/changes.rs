@@ -16,9 +16,9 @@ use crate::client::Clients;
 /// Maximum number of listeners that receive the names of changed keys.
 const MAX_KEY_LISTENERS: usize = 4;
 
-/// Receives changes after they are logged, while their shards are still locked.
+/// Receives changes after they are logged, while their stripes are still locked.
 ///
-/// A listener must not lock shards or wait. A transaction or script reports its changes when it ends. It reports
+/// A listener must not lock stripes or wait. A transaction or script reports its changes when it ends. It reports
 /// them earlier before a tracked read, and before a command that reads a listener's state. Keys that are
 /// loaded at startup or in a full synchronization are not reported individually.
 pub trait ChangeListener: Debug + Send + Sync {
@@ -33,14 +33,14 @@ pub trait ChangeListener: Debug + Send + Sync {
         false
     }
 
-    /// Called when whole databases were emptied, swapped or replaced. All shards are locked.
+    /// Called when whole databases were emptied, swapped or replaced. All stripes are locked.
     fn flushed(&self, _context: &ChangeContext<'_, '_>, _changes: &[DatabaseChange]) {}
 }
 
 /// The state that a [`ChangeListener`] may read.
 #[derive(Debug)]
 pub struct ChangeContext<'a, 'k> {
-    /// The locked shards, with the new values.
+    /// The locked stripes, with the new values.
     pub locked: &'a Locked<'k>,
     /// The connected clients.
     pub clients: &'a Clients,
@@ -50,7 +50,7 @@ pub struct ChangeContext<'a, 'k> {
     pub row: usize,
     /// The memory limit of one command, in bytes.
     pub memory_limit_bytes: usize,
-    /// True if more changes can follow before the shards are unlocked. Except in a tracked read, all shards are then
+    /// True if more changes can follow before the stripes are unlocked. Except in a tracked read, all stripes are then
     /// locked.
     pub is_partial: bool,
     /// True if the transaction that has made the change may still be undone. Its keys are then reported again, but its

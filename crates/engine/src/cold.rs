@@ -179,7 +179,7 @@ fn run(engine: &Engine) {
 
 /// Makes the values of a load cold once half of the memory limit is used, so that a file may be larger than memory. The
 /// other half is for the keys that follow. The `cooler` thread cannot do this, because it sees neither the second
-/// keyspace of a replica nor locked shards.
+/// keyspace of a replica nor locked stripes.
 #[derive(Clone, Debug)]
 pub struct LoadCooler {
     engine: Arc<Engine>,

@@ -8,8 +8,8 @@
 //! | a save, an AOF rewrite, a synchronization, a migration ([`contain`]) | that job, with an error |
 //! | any other thread | the server, because that thread's work would stop |
 //!
-//! Shards are unlocked while the panic unwinds. The append-only file is flushed before the server aborts, and a restart
-//! loads it.
+//! Stripes are unlocked while the panic unwinds. The append-only file is flushed before the server aborts, and a
+//! restart loads it.
 
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
@@ -60,7 +60,7 @@ pub enum PanicPhase {
     None,
     /// Panic in the next write, after the data has changed but before the change is logged.
     Changed,
-    /// Panic in the next write, after the change is logged but before the shards are unlocked.
+    /// Panic in the next write, after the change is logged but before the stripes are unlocked.
     Logged,
     /// Panic in the next data command, after its locks are released.
     Unlocked,

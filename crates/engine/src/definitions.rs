@@ -18,22 +18,22 @@ pub type GraphChunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 /// The component that owns the definitions. The `search` crate implements this trait.
 pub trait DefinitionKeeper: Any + Debug + Send + Sync {
-    /// Returns the RESP commands that create the current definitions. If the caller holds all shard locks, the result
+    /// Returns the RESP commands that create the current definitions. If the caller holds all stripe locks, the result
     /// is consistent with the current position in the replication log.
     fn save(&self) -> Vec<u8>;
 
     /// Returns a number that changes after the result of [`Self::save`] has changed.
     fn version(&self) -> u64;
 
-    /// Returns the graphs of the current indexes. The chunks may be requested at any later time, with or without shard
+    /// Returns the graphs of the current indexes. The chunks may be requested at any later time, with or without stripe
     /// locks, because a graph need not match the keys exactly.
     fn save_graphs(&self) -> GraphChunks;
 
-    /// Returns `true` if the prefix of an index matches the key. The caller may hold shard locks.
+    /// Returns `true` if the prefix of an index matches the key. The caller may hold stripe locks.
     fn covers(&self, db: u32, key: &[u8]) -> bool;
 
     /// Installs definitions that [`Self::save`] returned. Must be called after every load of keys, even if `commands`
-    /// is empty, because change listeners are not told about loaded keys. Does not lock shards.
+    /// is empty, because change listeners are not told about loaded keys. Does not lock stripes.
     ///
     /// `graphs` holds chunks from [`Self::save_graphs`]. They only speed up the builds, so they never cause an error.
     ///

@@ -148,7 +148,7 @@ impl RunningPass {
             let counts = self
                 .pass
                 .advance(keyspace, max_allocations, || Instant::now() >= unlock_at);
-            // Stop for now if another thread has locked the shard. Waiting for the lock would delay the other periodic
+            // Stop for now if another thread has locked the stripe. Waiting for the lock would delay the other periodic
             // jobs.
             let Some(counts) = counts else { break };
             self.moved += counts.hits;

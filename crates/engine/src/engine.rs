@@ -187,7 +187,7 @@ impl Engine {
         let listeners = Listeners::default();
         let tracking = Arc::new(Tracking::new(listeners.key_interest()));
         listeners.add_for_keys(&tracking);
-        let keyspace = Keyspace::new(databases, Keyspace::SHARDS);
+        let keyspace = Keyspace::new(databases, Keyspace::STRIPES);
         let waits = Waits::new(&keyspace.slow_commands);
         let engine = Self {
             keyspace,

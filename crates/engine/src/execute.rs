@@ -63,7 +63,7 @@ pub enum Suspension {
     Disk(Vec<Arc<dyn ColdRead>>),
 }
 
-/// Runs a data command on its locked shards, writes its reply and propagates its effects. If the command must wait,
+/// Runs a data command on its locked stripes, writes its reply and propagates its effects. If the command must wait,
 /// writes no reply and returns the reason.
 pub fn run_locked(
     w: &mut Worker,
@@ -92,8 +92,8 @@ pub fn run_locked(
     }
     let is_write = entry.is(Flags::WRITE);
     if is_write && let (KeyPlan::One(_), &[HashedKey { hash, .. }]) = (entry.keys, caller.known) {
-        let shard = w.engine.keyspace.shard_of(hash.slot);
-        if locked.shard(shard).dbs[caller.db as usize].has_expired_in_bucket(hash, w.now_ms) {
+        let stripe = w.engine.keyspace.stripe_of(hash.slot);
+        if locked.stripe(stripe).dbs[caller.db as usize].has_expired_in_bucket(hash, w.now_ms) {
             removal::expire_in_bucket(w, caller.db, hash, locked);
         }
     }
@@ -147,10 +147,10 @@ pub fn run_locked(
         }
     }
     match entry.keys {
-        // This command locked and released the shards one at a time, so we do not know which writes it saw. Delay its
+        // This command locked and released the stripes one at a time, so we do not know which writes it saw. Delay its
         // reply until every write logged so far is durable.
-        KeyPlan::ShardByShard => w.record_read_dependency(w.engine.log.last_change_offset()),
-        // Reading the offsets of all shards would take longer than most commands of a transaction.
+        KeyPlan::StripeByStripe => w.record_read_dependency(w.engine.log.last_change_offset()),
+        // Reading the offsets of all stripes would take longer than most commands of a transaction.
         _ if locked.holds_all() => w.record_read_dependency(w.engine.log.last_change_offset()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => {
             w.record_read_dependency(locked.logged_to())
@@ -229,8 +229,8 @@ pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
     }
 }
 
-/// Writes the removals and then `command` to the replication log. The shards are still locked, so the log order matches
-/// the order of changes to each key.
+/// Writes the removals and then `command` to the replication log. The stripes are still locked, so the log order
+/// matches the order of changes to each key.
 #[inline(always)]
 fn propagate(w: &mut Worker, command: Option<(u32, Args<'_>)>, is_write: bool) {
     if w.source != Source::Clients {
@@ -375,7 +375,7 @@ pub fn after_logging(w: &mut Worker, action: impl FnOnce(&mut Worker) + Send + '
 
 /// Commits what the running transaction, if any, has done so far. Call this at a step that cannot be undone, such as a change of
 /// the server's role. Later writes form a new block in the log, and only they can be undone. The caller must be inside a
-/// [`Change`] that covers the transaction's shards.
+/// [`Change`] that covers the transaction's stripes.
 pub fn split_transaction(w: &mut Worker, locked: &Locked<'_>) {
     let Some(earlier) = &w.command.transaction else {
         return;
@@ -440,7 +440,7 @@ fn append_transaction(w: &mut Worker, commands: &[(u32, Vec<u8>)], count: usize)
     w.logged = true;
 }
 
-/// Finishes a command after its shards are unlocked: updates statistics, publishes events, frees removed values and
+/// Finishes a command after its stripes are unlocked: updates statistics, publishes events, frees removed values and
 /// serves blocked clients.
 #[inline(always)]
 pub fn react(w: &mut Worker) {
@@ -450,7 +450,7 @@ pub fn react(w: &mut Worker) {
     }
 }
 
-/// Handles a command's effects like [`react`], but does not serve blocked clients. The caller may therefore hold shard
+/// Handles a command's effects like [`react`], but does not serve blocked clients. The caller may therefore hold stripe
 /// locks.
 #[inline(always)]
 pub(crate) fn after_unlock(w: &mut Worker) {

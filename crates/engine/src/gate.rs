@@ -146,7 +146,7 @@ impl Gate {
             .then(|| self.has[source as usize].load(Ordering::Acquire))
     }
 
-    /// Returns the *era*, a counter that increases with each role change. It changes only while all shards are locked.
+    /// Returns the *era*, a counter that increases with each role change. It changes only while all stripes are locked.
     #[inline]
     pub fn era(&self) -> u64 {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
@@ -242,7 +242,7 @@ impl Gate {
 
     /// Makes every reply to a data command wait until at least `offset` is confirmed.
     ///
-    /// A reply normally waits for the last write to the shards that its command used. The offset of that write is
+    /// A reply normally waits for the last write to the stripes that its command used. The offset of that write is
     /// unknown if the data was loaded from a file or replicated from a former primary. Replies that use such data wait
     /// for `offset` instead.
     pub fn set_floor(&self, offset: u64) {
@@ -271,7 +271,7 @@ impl Gate {
     }
 
     /// Records a role change. Replies still waiting for replicas are never sent, and their connections are closed. All
-    /// shards must be locked.
+    /// stripes must be locked.
     pub fn end_era(&self) {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));

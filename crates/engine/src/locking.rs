@@ -1,5 +1,5 @@
-//! Finds the shards that a command needs, and locks them. If a slow command is running on other keys of the same shard,
-//! the client does not have to wait for it (ADR 0038).
+//! Finds the stripes that a command needs, and locks them. If a slow command is running on other keys of the same
+//! stripe, the client does not have to wait for it (ADR 0038).
 //!
 //! Must not know: sessions, replies.
 
@@ -8,23 +8,23 @@ use std::time::Instant;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::cost;
-use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_stripes};
 use holdfast_commands::split::key_names;
 use holdfast_resp::{Frame, OwnedFrame};
-use holdfast_storage::keyspace::{HashCache, HashedKey, Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashCache, HashedKey, Keyspace, Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::ValueRef;
 use smallvec::SmallVec;
 
-use crate::registry::{CommandEntry, KeyPlan, locks_all_shards};
+use crate::registry::{CommandEntry, KeyPlan, locks_all_stripes};
 use crate::wait::{Wait, WaitReason};
 
-/// Maximum number of attempts to lock individual keys. If all attempts fail, the command waits to lock the whole shards
-/// instead.
+/// Maximum number of attempts to lock individual keys. If all attempts fail, the command waits to lock the whole
+/// stripes instead.
 const MAX_KEY_LOCK_ATTEMPTS: usize = 16;
 
 /// The time after which a command checks again whether a slow command has its keys, in ms. It applies only if a third
-/// command had locked the shard's other keys, because unlocking them wakes nothing.
+/// command had locked the stripe's other keys, because unlocking them wakes nothing.
 const REMAINDER_RETRY_MS: u64 = 1;
 
 /// The reason why a command did not get its locks.
@@ -35,7 +35,7 @@ pub(crate) enum LockFailure {
     KeyInUse(Wait),
 }
 
-/// Identifies a running slow command as (shard, sequence number). `Keyspace::narrowing` returns the sequence number.
+/// Identifies a running slow command as (stripe, sequence number). `Keyspace::narrowing` returns the sequence number.
 pub(crate) type SlowCommandId = (u16, u32);
 
 /// A guard that adds the elapsed time in ns to a counter when it is dropped.
@@ -47,32 +47,32 @@ impl Drop for LockWaitTimer<'_> {
     }
 }
 
-/// Returns the shards that a command needs. If its keys cannot be determined, the set is empty and the handler reports
+/// Returns the stripes that a command needs. If its keys cannot be determined, the set is empty and the handler reports
 /// the error.
-pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -> ShardSet {
-    shards_of_hashed(keyspace, entry, frame, &[])
+pub fn stripes_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -> StripeSet {
+    stripes_of_hashed(keyspace, entry, frame, &[])
 }
 
-/// Returns the shards that a command needs, like [`shards_of`]. Reuses the hashes in `known`.
-fn shards_of_hashed(
+/// Returns the stripes that a command needs, like [`stripes_of`]. Reuses the hashes in `known`.
+fn stripes_of_hashed(
     keyspace: &Keyspace,
     entry: &CommandEntry,
     frame: &Frame<'_>,
     known: &[HashedKey<'_>],
-) -> ShardSet {
-    let (mut set, hashes) = (ShardSet::none(), HashCache::new(known));
+) -> StripeSet {
+    let (mut set, hashes) = (StripeSet::none(), HashCache::new(known));
     match entry.keys {
         KeyPlan::None => {}
-        KeyPlan::All => return ShardSet::All,
-        KeyPlan::ShardByShard => set.add(0),
+        KeyPlan::All => return StripeSet::All,
+        KeyPlan::StripeByStripe => set.add(0),
         KeyPlan::One(i) => {
             if let Some(key) = frame.get(i as usize) {
-                set.add(keyspace.shard_of(hashes.hash(keyspace, key).slot));
+                set.add(keyspace.stripe_of(hashes.hash(keyspace, key).slot));
             }
         }
         KeyPlan::Specs => {
-            if needs_all_shards(entry.spec, frame) {
-                return ShardSet::All;
+            if needs_all_stripes(entry.spec, frame) {
+                return StripeSet::All;
             }
             let mut keys = KeyRefs::new();
             // Ignore the error, because the handler will report the malformed arguments. `keys` still holds the keys
@@ -81,26 +81,26 @@ fn shards_of_hashed(
             let slots = keys
                 .iter()
                 .map(|key| hashes.hash(keyspace, frame.arg(key.index as usize)).slot);
-            return ShardSet::of(slots.map(|slot| keyspace.shard_of(slot)));
+            return StripeSet::of(slots.map(|slot| keyspace.stripe_of(slot)));
         }
     }
     set
 }
 
-/// Returns `all` plus the shards that the commands in `queue` need.
-pub fn add_shards_of_queue(
+/// Returns `all` plus the stripes that the commands in `queue` need.
+pub fn add_stripes_of_queue(
     keyspace: &Keyspace,
     queue: &[(&'static CommandEntry, OwnedFrame)],
-    mut all: ShardSet,
-) -> ShardSet {
+    mut all: StripeSet,
+) -> StripeSet {
     for (entry, owned) in queue {
-        if locks_all_shards(entry) {
-            return ShardSet::All;
+        if locks_all_stripes(entry) {
+            return StripeSet::All;
         }
         let Some(frame) = owned.frame() else { continue };
-        match shards_of(keyspace, entry, &frame) {
-            ShardSet::All => return ShardSet::All,
-            ShardSet::Some(shards) => shards.into_iter().for_each(|s| all.add(s)),
+        match stripes_of(keyspace, entry, &frame) {
+            StripeSet::All => return StripeSet::All,
+            StripeSet::Some(stripes) => stripes.into_iter().for_each(|s| all.add(s)),
         }
     }
     all
@@ -123,39 +123,41 @@ pub(crate) fn lock<'k>(
     awaited: &mut Option<SlowCommandId>,
     waited_nanos: &mut u64,
 ) -> Result<Locked<'k>, LockFailure> {
-    let set = shards_of_hashed(keyspace, entry, frame, known);
+    let set = stripes_of_hashed(keyspace, entry, frame, known);
     let _timer;
-    if let ShardSet::Some(shards) = &set
-        && entry.keys != KeyPlan::ShardByShard
+    if let StripeSet::Some(stripes) = &set
+        && entry.keys != KeyPlan::StripeByStripe
     {
-        if let Some(locked) = keyspace.try_lock(shards) {
+        if let Some(locked) = keyspace.try_lock(stripes) {
             return Ok(locked);
         }
         _timer = LockWaitTimer(Instant::now(), waited_nanos);
         let keys = keys_of(entry, frame);
         for _ in 0..MAX_KEY_LOCK_ATTEMPTS {
-            if let Some((shard, number)) = *awaited
-                && keyspace.narrowing(shard) == Some(number)
+            if let Some((stripe, number)) = *awaited
+                && keyspace.narrowing(stripe) == Some(number)
             {
                 let reason = WaitReason::SlowCommand;
-                match keyspace.is_reserved(shard, &keys) {
+                match keyspace.is_reserved(stripe, &keys) {
                     Some(true) => return Err(LockFailure::KeyInUse(reason.until_woken())),
                     None => return Err(LockFailure::KeyInUse(reason.at_most(REMAINDER_RETRY_MS))),
                     Some(false) => {}
                 }
             }
-            match keyspace.try_lock_keys(shards, &keys) {
+            match keyspace.try_lock_keys(stripes, &keys) {
                 Ok(locked) => return Ok(locked),
                 Err(_) if busy.load(Ordering::Acquire) => return Err(LockFailure::BusyScript),
-                Err(shard) => *awaited = awaited.or(keyspace.narrowing(shard).map(|number| (shard, number))),
+                Err(stripe) => {
+                    *awaited = awaited.or(keyspace.narrowing(stripe).map(|number| (stripe, number)))
+                }
             }
         }
         if awaited.is_none() {
             // The holder may narrow its lock only later. This thread must then be free for the clients of other keys.
             let slow_command = || {
-                shards
+                stripes
                     .iter()
-                    .find_map(|&shard| Some((shard, keyspace.narrowing(shard)?)))
+                    .find_map(|&stripe| Some((stripe, keyspace.narrowing(stripe)?)))
             };
             let give_up = || busy.load(Ordering::Acquire) || slow_command().is_some();
             return keyspace.lock_or_give_up(&set, &give_up).ok_or_else(|| {
@@ -166,7 +168,7 @@ pub(crate) fn lock<'k>(
                 }
             });
         }
-    } else if entry.keys == KeyPlan::ShardByShard && must_defer_scan(keyspace, awaited) {
+    } else if entry.keys == KeyPlan::StripeByStripe && must_defer_scan(keyspace, awaited) {
         return Err(match busy.load(Ordering::Acquire) {
             true => LockFailure::BusyScript,
             false => LockFailure::KeyInUse(WaitReason::SlowCommand.until_woken()),
@@ -175,11 +177,11 @@ pub(crate) fn lock<'k>(
     keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)
 }
 
-/// Adds the shards of the keys that the values of a command's keys link to (ADR 0078). Returns `true` if there are such
-/// keys. The locks may be released in between, so the caller must admit the command afterwards.
+/// Adds the stripes of the keys that the values of a command's keys link to (ADR 0078). Returns `true` if there are
+/// such keys. The locks may be released in between, so the caller must admit the command afterwards.
 ///
 /// # Errors
-/// Fails if a script is over its time limit. No shard is locked then.
+/// Fails if a script is over its time limit. No stripe is locked then.
 #[inline(never)]
 pub(crate) fn lock_links(
     locked: &mut Locked<'_>,
@@ -193,42 +195,42 @@ pub(crate) fn lock_links(
     }
     let (keyspace, keys) = (locked.keyspace(), keys_of(entry, frame));
     loop {
-        let (hashes, mut shards) = (HashCache::new(known), SmallVec::<[u16; 16]>::new());
+        let (hashes, mut stripes) = (HashCache::new(known), SmallVec::<[u16; 16]>::new());
         for key in &keys {
             let hash = hashes.hash(keyspace, key);
-            let table = &locked.shard_ref(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+            let table = &locked.stripe_ref(keyspace.stripe_of(hash.slot)).dbs[db as usize].table;
             let value = table.find_entry(hash.hash, key).map(|(_, found)| found.value());
             if let Some(ValueRef::Extension(value)) = value {
-                value.for_each_link(&mut |link| shards.push(keyspace.shard_of(key_slot(link))));
+                value.for_each_link(&mut |link| stripes.push(keyspace.stripe_of(key_slot(link))));
             }
         }
-        if shards.is_empty() {
+        if stripes.is_empty() {
             return Ok(false);
         }
-        // The links can change while nothing is locked. The loop ends, because the set of shards only grows.
-        if shards.iter().all(|shard| locked.holds_whole(*shard)) {
+        // The links can change while nothing is locked. The loop ends, because the set of stripes only grows.
+        if stripes.iter().all(|stripe| locked.holds_whole(*stripe)) {
             return Ok(true);
         }
-        if !locked.relock_with(&shards, busy) {
+        if !locked.relock_with(&stripes, busy) {
             return Err(LockFailure::BusyScript);
         }
     }
 }
 
-/// Returns `true` if a command that visits the shards in turn should be retried later, because it would be one more
+/// Returns `true` if a command that visits the stripes in turn should be retried later, because it would be one more
 /// thread waiting for a slow command. It defers to only one slow command, so it cannot starve.
 #[cold]
 fn must_defer_scan(keyspace: &Keyspace, awaited: &mut Option<SlowCommandId>) -> bool {
     if !keyspace.is_congested() {
         return false;
     }
-    let slow_command = |shard| Some((shard, keyspace.narrowing(shard)?));
-    *awaited = awaited.or_else(|| (0..keyspace.shard_count() as u16).find_map(slow_command));
-    awaited.is_some_and(|(shard, number)| keyspace.narrowing(shard) == Some(number))
+    let slow_command = |stripe| Some((stripe, keyspace.narrowing(stripe)?));
+    *awaited = awaited.or_else(|| (0..keyspace.stripe_count() as u16).find_map(slow_command));
+    awaited.is_some_and(|(stripe, number)| keyspace.narrowing(stripe) == Some(number))
 }
 
-/// If the command is likely to be slow, replaces the shard locks with locks on just the command's keys. Other clients
-/// can then use the other keys in those shards.
+/// If the command is likely to be slow, replaces the stripe locks with locks on just the command's keys. Other clients
+/// can then use the other keys in those stripes.
 pub(crate) fn narrow_if_slow(locked: &mut Locked<'_>, entry: &CommandEntry, args: Args<'_>, db: u32) {
     let mut keys = SmallVec::new();
     let count_elements = || {
@@ -236,7 +238,7 @@ pub(crate) fn narrow_if_slow(locked: &mut Locked<'_>, entry: &CommandEntry, args
         let keyspace = locked.keyspace();
         let elements = keys.iter().filter_map(|key| {
             let hash = keyspace.hash(key);
-            let table = &locked.shard_ref(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+            let table = &locked.stripe_ref(keyspace.stripe_of(hash.slot)).dbs[db as usize].table;
             Some(cost::elements(table.find_entry(hash.hash, key)?.1.value()))
         });
         elements.sum()

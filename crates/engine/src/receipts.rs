@@ -190,7 +190,7 @@ pub(crate) fn issue(w: &mut Worker) -> Option<IssuedReceipt> {
 
 impl IssuedReceipt {
     /// Adds the receipt to the table. Its write must be in the log, because [`Receipts::restate`] could otherwise give a
-    /// replica the receipt before the write. The shards must still be locked.
+    /// replica the receipt before the write. The stripes must still be locked.
     pub(crate) fn store(self, w: &Worker) {
         w.engine
             .receipts

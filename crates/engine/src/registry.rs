@@ -38,7 +38,7 @@ pub enum Action<H> {
 /// How a command is run.
 #[derive(Clone, Copy, Debug)]
 pub enum Run {
-    /// A data command, whose handler runs on locked shards.
+    /// A data command, whose handler runs on locked stripes.
     Data(Handler),
     /// A server command, whose handler has access to the session.
     Server(u16),
@@ -46,7 +46,7 @@ pub enum Run {
     Container,
 }
 
-/// How to determine which shards a command locks.
+/// How to determine which stripes a command locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyPlan {
     /// The command has no keys.
@@ -55,10 +55,10 @@ pub enum KeyPlan {
     One(u8),
     /// The keys are found with the command's key specs.
     Specs,
-    /// The command locks all shards.
+    /// The command locks all stripes.
     All,
-    /// The command visits the shards in turn and locks only one at a time.
-    ShardByShard,
+    /// The command visits the stripes in turn and locks only one at a time.
+    StripeByStripe,
 }
 
 /// One command, or one subcommand.
@@ -70,7 +70,7 @@ pub struct CommandEntry {
     flags: Flags,
     /// How the command runs.
     pub run: Run,
-    /// How to find the shards that the command must lock.
+    /// How to find the stripes that the command must lock.
     pub keys: KeyPlan,
     /// A copy of `spec.element`.
     pub element: Option<u8>,
@@ -119,7 +119,7 @@ impl CommandEntry {
     pub fn uses_all_keys(&self) -> bool {
         matches!(
             (self.run, self.keys),
-            (Run::Data(_), KeyPlan::All | KeyPlan::ShardByShard)
+            (Run::Data(_), KeyPlan::All | KeyPlan::StripeByStripe)
         ) && self.spec.keys.is_empty()
     }
 
@@ -472,11 +472,11 @@ fn find_sub(container: &'static CommandEntry, name: &[u8]) -> Option<&'static Co
 }
 
 fn key_plan(spec: &Spec) -> KeyPlan {
-    if spec.flags.has(Flags::ALL_SHARDS) {
+    if spec.flags.has(Flags::ALL_STRIPES) {
         return KeyPlan::All;
     }
-    if spec.flags.has(Flags::SHARD_BY_SHARD) {
-        return KeyPlan::ShardByShard;
+    if spec.flags.has(Flags::STRIPE_BY_STRIPE) {
+        return KeyPlan::StripeByStripe;
     }
     match spec.keys {
         [] => KeyPlan::None,
@@ -488,12 +488,12 @@ fn key_plan(spec: &Spec) -> KeyPlan {
     }
 }
 
-/// Returns `true` if the command needs all shards locked. This is the default for server commands, because INFO, DEBUG,
-/// MEMORY and others may access any data.
-pub fn locks_all_shards(entry: &CommandEntry) -> bool {
+/// Returns `true` if the command needs all stripes locked. This is the default for server commands, because INFO,
+/// DEBUG, MEMORY and others may access any data.
+pub fn locks_all_stripes(entry: &CommandEntry) -> bool {
     match (entry.run, entry.keys) {
-        (Run::Server(_), _) => !entry.is(Flags::NO_SHARDS),
-        (_, KeyPlan::All | KeyPlan::ShardByShard) => true,
+        (Run::Server(_), _) => !entry.is(Flags::NO_STRIPES),
+        (_, KeyPlan::All | KeyPlan::StripeByStripe) => true,
         (Run::Data(_) | Run::Container, KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs) => false,
     }
 }

@@ -25,13 +25,13 @@ impl std::fmt::Debug for Role {
 }
 
 impl Role {
-    /// Returns `true` on a replica. The role cannot change while the caller holds a shard lock.
+    /// Returns `true` on a replica. The role cannot change while the caller holds a stripe lock.
     #[inline]
     pub fn is_replica(&self) -> bool {
         self.is_replica.load(Ordering::Acquire)
     }
 
-    /// Changes the role. The caller must hold all shard locks.
+    /// Changes the role. The caller must hold all stripe locks.
     pub fn set_replica(&self, on: bool) {
         self.is_replica.store(on, Ordering::Release);
     }

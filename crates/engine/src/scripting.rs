@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! commands/scripting    EVAL, FCALL, SCRIPT, FUNCTION: arguments and replies
-//!   -> run              which shards a run locks, and whether it must restart with all of them
+//!   -> run              which stripes a run locks, and whether it must restart with all of them
 //!   -> host             requests from a running script: commands, the log, the clock
 //!   -> key_use          key positions of commands, to predict that a script uses only declared keys
 //!   -> local            this thread's Lua state and compiled scripts
@@ -66,7 +66,7 @@ impl Scripts {
 }
 
 /// What the server has learned about the keys that a script uses. A script that uses only its declared keys needs to
-/// lock only their shards.
+/// lock only their stripes.
 #[derive(Debug, Default)]
 pub struct Learned(std::sync::atomic::AtomicU8);
 
@@ -101,7 +101,7 @@ impl Learned {
     }
 
     /// Records whether a run used only the declared keys. After one run with an undeclared key, the script always locks
-    /// all shards.
+    /// all stripes.
     pub fn note(&self, kept_to_its_keys: bool) {
         use std::sync::atomic::Ordering::Relaxed;
         if kept_to_its_keys {

@@ -5,11 +5,11 @@
 //! changes a key (`effects.touched`), an invalidation is put in the mailbox of each client in that entry, and of each
 //! client with a matching prefix.
 //!
-//! No invalidation is lost, because both steps happen while the key's shard is locked. A write therefore either happens
-//! before the read, or finds the key in the tracking table.
+//! No invalidation is lost, because both steps happen while the key's stripe is locked. A write therefore either
+//! happens before the read, or finds the key in the tracking table.
 //!
 //! An invalidation never overtakes the reply that it invalidates. The reply is in the connection's buffer before the
-//! shard is unlocked, and messages from the mailbox are appended after the reply.
+//! stripe is unlocked, and messages from the mailbox are appended after the reply.
 //!
 //! As in Redis, keys are tracked by name, regardless of database.
 //!
@@ -103,7 +103,7 @@ impl Tracking {
 
     /// Returns `true` if any client has tracking enabled. If no client has, commands skip all other tracking work.
     ///
-    /// The command's shards must be locked. Otherwise the check could miss a client that has just enabled tracking and
+    /// The command's stripes must be locked. Otherwise the check could miss a client that has just enabled tracking and
     /// read the command's keys.
     #[inline]
     pub fn is_used(&self) -> bool {
@@ -170,7 +170,7 @@ impl Tracking {
         self.prefixes.check(client, new)
     }
 
-    /// Records that a client has read these keys. Their shards must be locked.
+    /// Records that a client has read these keys. Their stripes must be locked.
     pub fn remember<'k>(
         &self,
         clients: &Clients,

@@ -33,7 +33,7 @@ use holds::Turn;
 /// A key on which clients are blocked, with its database.
 pub type BlockedKey = (u32, Box<[u8]>);
 
-/// The holds, the open records and the protocol of this node. Lock order: shards, `records`, `protocol`, a hold table.
+/// The holds, the open records and the protocol of this node. Lock order: stripes, `records`, `protocol`, a hold table.
 #[derive(Debug, Default)]
 pub struct Transactions {
     /// True once this node has had a hold or a record. Until then, commands check nothing else.
@@ -52,7 +52,7 @@ pub struct Transactions {
     pub changed: Arc<Notifier>,
 }
 
-/// A period in which this node keeps its role and its data. It changes only while all shards are locked, or while this
+/// A period in which this node keeps its role and its data. It changes only while all stripes are locked, or while this
 /// node is no primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tenure {

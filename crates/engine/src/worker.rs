@@ -430,7 +430,7 @@ impl Worker {
         self.command.forget();
     }
 
-    /// Enables the recording of changed keys for the next command, if a listener needs them. The command's shards must
+    /// Enables the recording of changed keys for the next command, if a listener needs them. The command's stripes must
     /// already be locked.
     #[inline]
     pub(crate) fn collect_changed_keys(&mut self) {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use holdfast_cluster_state::SlotSet;
 use holdfast_commands::spec::Flags;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 use parking_lot::RwLock;
 
 use crate::Engine;
@@ -49,7 +49,7 @@ const HANDOFF: u8 = 16;
 const LOG_CLOSED: u8 = 32;
 const FINAL_SAVE: u8 = 64;
 
-/// The stops that have paused writes. A write checks them with its shards locked, so a stop's owner that has waited
+/// The stops that have paused writes. A write checks them with its stripes locked, so a stop's owner that has waited
 /// for those locks knows that no write has missed it.
 #[derive(Debug, Default)]
 pub struct WriteStops {
@@ -118,9 +118,9 @@ impl WriteStop {
     /// Waits for the writes that were running at the pause, unless `give_up` returns `true`. The caller must hold no locks.
     pub fn wait_for_writes(&self, give_up: &dyn Fn() -> bool) {
         let keyspace = &self.engine.keyspace;
-        for shard in 0..keyspace.shard_count() as u16 {
+        for stripe in 0..keyspace.stripe_count() as u16 {
             if keyspace
-                .lock_or_give_up(&ShardSet::of([shard].into_iter()), give_up)
+                .lock_or_give_up(&StripeSet::of([stripe].into_iter()), give_up)
                 .is_none()
             {
                 return;
@@ -128,7 +128,7 @@ impl WriteStop {
         }
     }
 
-    /// Pauses writes, and keeps the log from growing. The log's end is final once the caller has locked all shards.
+    /// Pauses writes, and keeps the log from growing. The log's end is final once the caller has locked all stripes.
     pub fn close_log(&self) {
         self.enter(true);
     }

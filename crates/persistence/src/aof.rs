@@ -37,7 +37,7 @@ use holdfast_engine::throttle::Cause;
 use holdfast_persistence_files::aof::{AofDir, AofDirError};
 use holdfast_persistence_files::fs::{Fs, WriteFile};
 use holdfast_replication_log::{LogPosition, LogReader};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 use parking_lot::{Condvar, Mutex};
 
 use crate::Persistence;
@@ -425,7 +425,7 @@ impl Aof {
         }
     }
 
-    /// Flushes pending writes so that the data can be reloaded from the file. The caller holds all shards, so no new
+    /// Flushes pending writes so that the data can be reloaded from the file. The caller holds all stripes, so no new
     /// writes can follow.
     ///
     /// # Errors
@@ -463,7 +463,7 @@ impl Aof {
 
     // ---- rotation ----
 
-    /// Requests a switch to a new incremental file. Called with all shards locked, so no changes can be appended.
+    /// Requests a switch to a new incremental file. Called with all stripes locked, so no changes can be appended.
     fn request_rotation(&self, rotation: Rotation) {
         *self.rotation.lock() = Some(rotation);
         self.rotates.store(true, Ordering::Release);
@@ -632,15 +632,15 @@ pub enum OpenError {
 }
 
 /// Closes the file at shutdown, after writing and syncing all pending data. The last line records the position from
-/// which replicas can resume. `place` returns that position, and is called with all shards locked.
+/// which replicas can resume. `place` returns that position, and is called with all stripes locked.
 pub fn end(persistence: &Persistence, place: impl FnOnce() -> Option<LogPosition>) {
     if persistence.aof.state() == AofState::Off {
         return;
     }
     tracing::info!("Calling fsync() on the AOF file.");
     let began = Instant::now();
-    // Lock all shards, so that no replicated command is applied after the final offset has been read.
-    let all = persistence.engine.keyspace.lock(&ShardSet::All);
+    // Lock all stripes, so that no replicated command is applied after the final offset has been read.
+    let all = persistence.engine.keyspace.lock(&StripeSet::All);
     if persistence.aof.state() == AofState::On {
         *persistence.aof.last_place.lock() = place();
     }

@@ -173,7 +173,7 @@ impl Drop for VisibleLoad<'_> {
 
 /// Loads the server's RDB file. Returns `None` if the file does not exist.
 ///
-/// A caller that has already locked all shards must pass its lock guard and its `Worker` in `locked`. If `locked` is
+/// A caller that has already locked all stripes must pass its lock guard and its `Worker` in `locked`. If `locked` is
 /// `None`, several threads load the file in parallel.
 ///
 /// # Errors

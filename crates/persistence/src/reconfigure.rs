@@ -8,7 +8,7 @@ use crate::{Persistence, encryption};
 
 /// Adds the effects on this layer and the engine to `update`.
 ///
-/// `may_snapshot` is false if the caller holds shard locks. Turning the AOF on is then left to the periodic job.
+/// `may_snapshot` is false if the caller holds stripe locks. Turning the AOF on is then left to the periodic job.
 /// Otherwise [`Aof::wait_until_started`](crate::aof::Aof::wait_until_started) reports the result after the update.
 ///
 /// # Errors

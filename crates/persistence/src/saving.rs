@@ -229,24 +229,24 @@ pub fn save_copy(persistence: &Persistence, path: &Path) -> Result<(), String> {
     saved.map(drop).map_err(|e| e.to_string())
 }
 
-/// Saves the current data while the caller holds all shards.
+/// Saves the current data while the caller holds all stripes.
 ///
 /// # Errors
 /// Fails for the same reasons as [`save`].
 pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result<(), String> {
     let libraries = persistence.engine.scripts.libraries.get();
     let file = snapshots::begin_file(persistence, locked, &libraries, HeaderOptions::default());
-    let mut places = locked_shard_dbs(locked).into_iter();
+    let mut places = locked_stripe_dbs(locked).into_iter();
     let mut writer = holdfast_storage::snapshot::LockedWriter::default();
     let path = path(persistence);
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
         if writer.write_part(file).map_err(std::io::Error::other)? {
             return Ok(true);
         }
-        let Some((shard, db)) = places.next() else {
+        let Some((stripe, db)) = places.next() else {
             return Ok(false);
         };
-        let written = writer.write_keys(locked.shard_ref(shard), db, file);
+        let written = writer.write_keys(locked.stripe_ref(stripe), db, file);
         written.map(|()| true).map_err(std::io::Error::other)
     });
     match saved {
@@ -262,12 +262,12 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
     }
 }
 
-/// Returns all (shard, database) pairs, ordered by database.
-fn locked_shard_dbs(locked: &mut Locked<'_>) -> Vec<(u16, u32)> {
-    let shards: Vec<u16> = locked.each().map(|(number, _)| number).collect();
+/// Returns all (stripe, database) pairs, ordered by database.
+fn locked_stripe_dbs(locked: &mut Locked<'_>) -> Vec<(u16, u32)> {
+    let stripes: Vec<u16> = locked.each().map(|(number, _)| number).collect();
     let databases = locked.keyspace().databases();
     (0..databases)
-        .flat_map(|db| shards.iter().map(move |shard| (*shard, db)))
+        .flat_map(|db| stripes.iter().map(move |stripe| (*stripe, db)))
         .collect()
 }
 
@@ -354,7 +354,7 @@ pub fn save_remaining_changes(persistence: &Persistence) {
 #[cfg(test)]
 mod tests {
     use holdfast_persistence_files::fs::MemoryFs;
-    use holdfast_storage::keyspace::ShardSet;
+    use holdfast_storage::keyspace::StripeSet;
     use holdfast_storage::snapshot::Walker;
 
     use super::*;
@@ -365,7 +365,7 @@ mod tests {
 
         let saving = &persistence.saving;
         saving.scheduled.store(true, Ordering::Relaxed);
-        let walker = Walker::begin(&mut persistence.engine.keyspace.lock(&ShardSet::All))
+        let walker = Walker::begin(&mut persistence.engine.keyspace.lock(&StripeSet::All))
             .expect("no other snapshot is running");
         cron(&persistence);
         assert!(saving.scheduled.load(Ordering::Relaxed), "it could not begin");

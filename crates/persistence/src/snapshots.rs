@@ -1,7 +1,7 @@
 //! Coordinates snapshots. Only one snapshot runs at a time, whatever its purpose, and the others wait in a queue. Each
 //! captures the data as of one instant, the snapshot point (`cut` in the code).
 //!
-//! All shards are briefly locked at that point, so the data, the log offset and the functions are consistent. The
+//! All stripes are briefly locked at that point, so the data, the log offset and the functions are consistent. The
 //! snapshot file plus the log from that offset is therefore the complete state.
 //!
 //! Must not know: where the bytes go.
@@ -315,7 +315,7 @@ pub fn cut_then<'k>(
     cut_keys(persistence, claim, |walker, locked| {
         let dirty = persistence.engine.totals().dirty;
         // Lock the function libraries too. Commands such as FUNCTION LOAD change a library and write to the log without
-        // locking any shard.
+        // locking any stripe.
         let libraries = persistence.engine.scripts.libraries.change();
         let (offset, selected) = persistence.engine.log.cut();
         let has_place = !notes.aof_base || persistence.engine.routing.get().is_some();
@@ -337,8 +337,8 @@ pub fn cut_then<'k>(
     })
 }
 
-/// Starts a snapshot of the keys, without a file. Every snapshot starts here. Calls `at_cut` while all shards are locked
-/// and the whole log is applied.
+/// Starts a snapshot of the keys, without a file. Every snapshot starts here. Calls `at_cut` while all stripes are
+/// locked and the whole log is applied.
 ///
 /// # Errors
 /// Fails in the same cases as [`cut`]. `at_cut` is then not called.
@@ -353,7 +353,7 @@ pub fn cut_keys<'k, T>(
     Ok(at_cut(walker, &mut locked))
 }
 
-/// Writes everything that precedes the keys in a snapshot file. All shards must be locked.
+/// Writes everything that precedes the keys in a snapshot file. All stripes must be locked.
 pub fn begin_file(
     persistence: &Persistence,
     locked: &mut Locked<'_>,
@@ -431,8 +431,8 @@ pub fn begin_file(
     let mut total = 0;
     for db in 0..locked.keyspace().databases() {
         let (mut keys, mut expiring) = (0, 0);
-        for (_, shard) in locked.each() {
-            let table = &shard.dbs[db as usize].table;
+        for (_, stripe) in locked.each() {
+            let table = &stripe.dbs[db as usize].table;
             keys += table.len() as u64;
             expiring += table.volatile_len() as u64;
         }
@@ -565,7 +565,7 @@ mod tests {
             while log.unapplied_writer().is_some() && !cutting.is_finished() {
                 std::thread::yield_now();
             }
-            let _shard = persistence.engine.keyspace.lock_one(0);
+            let _stripe = persistence.engine.keyspace.lock_one(0);
             log.append_applied(Some(0), b"write");
         });
     }

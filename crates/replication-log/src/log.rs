@@ -8,7 +8,7 @@
 //!                 a reader           another
 //! ```
 //!
-//! Writers append while holding the shard locks of the changed keys, so the log order matches the order of changes to
+//! Writers append while holding the stripe locks of the changed keys, so the log order matches the order of changes to
 //! each key. A worker appends through its [`LogWriter`], which does not take the log's lock for most commands. The
 //! `append` methods of the log itself take it.
 //!

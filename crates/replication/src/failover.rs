@@ -11,7 +11,7 @@
 //! primary continues from there.
 //!
 //! A write that started before the pause may still be appended after the GETACK. The old primary then sends another
-//! GETACK. It steps down only while all shards are locked, so the target cannot miss a write.
+//! GETACK. It steps down only while all stripes are locked, so the target cannot miss a write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
 use holdfast_engine::write_stop::{StopCause, WriteStop};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 use parking_lot::Mutex;
 
 use super::primary::{AttachedReplica, GETACK, ReplicaStage};
@@ -198,7 +198,7 @@ fn end(replication: &Arc<Replication>, why: &str) {
     let mut attempt = failover.attempt.lock();
     *attempt += 1;
     if failover.state() == FailoverState::InProgress {
-        let mut all = replication.engine.keyspace.lock(&ShardSet::All);
+        let mut all = replication.engine.keyspace.lock(&StripeSet::All);
         let functions = replication.engine.scripts.libraries.change();
         replica::unfollow(replication, &mut all, &functions);
     }
@@ -219,8 +219,8 @@ fn is_wanted(replica: &AttachedReplica, options: &FailoverOptions) -> bool {
 /// Waits until a replica has caught up, then fails over to it.
 fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, number: u64) {
     let failover = &replication.failover;
-    // A REPLICAOF may have started before this failover. Wait until it has finished. Locking any one shard is enough,
-    // because REPLICAOF has all shards locked when it checks whether a failover is running.
+    // A REPLICAOF may have started before this failover. Wait until it has finished. Locking any one stripe is enough,
+    // because REPLICAOF has all stripes locked when it checks whether a failover is running.
     drop(replication.engine.keyspace.lock_one(0));
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = AckRequest { begin: 0, end: 0 };
@@ -292,7 +292,7 @@ fn step_down_for(
     if *attempt != number {
         return true;
     }
-    let mut all = replication.engine.keyspace.lock(&ShardSet::All);
+    let mut all = replication.engine.keyspace.lock(&StripeSet::All);
     let functions = replication.engine.scripts.libraries.change();
     if end.is_some_and(|end| replication.engine.log.end_offset() != end) {
         return false;

@@ -7,7 +7,7 @@ use holdfast_persistence::aof::load::StartError;
 use holdfast_persistence::aof::{self, load};
 use holdfast_persistence::loading::Loaded;
 use holdfast_replication_log::LogPosition;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use crate::Replication;
 
@@ -62,7 +62,7 @@ fn load_snapshot(replication: &Replication) -> Result<bool, StartError> {
         replication.primary.prepare_backlog(replication);
     }
     let loaded = load::load_snapshot(persistence)?;
-    let all = engine.keyspace.lock(&ShardSet::All);
+    let all = engine.keyspace.lock(&StripeSet::All);
     let has_place = loaded
         .as_ref()
         .is_some_and(|loaded| replication.restore(&all, loaded));
@@ -77,8 +77,8 @@ fn load_snapshot(replication: &Replication) -> Result<bool, StartError> {
 /// before anything is logged.
 fn restore_position(replication: &Replication, place: LogPosition) {
     let engine = &replication.engine;
-    // Lock all shards, because a cluster may change the role at any time.
-    let _all = engine.keyspace.lock(&ShardSet::All);
+    // Lock all stripes, because a cluster may change the role at any time.
+    let _all = engine.keyspace.lock(&StripeSet::All);
     engine.log.start_at(place.offset);
     if !engine.role.is_replica() {
         replication.primary.keep_backlog(replication);

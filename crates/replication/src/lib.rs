@@ -257,7 +257,7 @@ impl Replication {
         self.persistence.history.lock().restored_position = None;
     }
 
-    /// Makes this server a replica. `all` must hold every shard lock.
+    /// Makes this server a replica. `all` must hold every stripe lock.
     ///
     /// The log is kept, so a partial resync is possible if the new primary has the same history. A server may start as
     /// a primary and learn only later that it is a replica. If it has written nothing in between, it can still resync
@@ -266,7 +266,7 @@ impl Replication {
     /// This function does not disconnect this server's own replicas. That happens later, if the replication history
     /// changes. A wrong address for the new primary therefore does not disconnect them.
     pub fn become_replica(&self, all: &Locked<'_>, host: String, port: u16, node: Option<NodeId>) {
-        assert!(all.holds_all(), "a role change requires all shard locks");
+        assert!(all.holds_all(), "a role change requires all stripe locks");
         let known = {
             let mut state = self.state.lock();
             let mut history = self.persistence.history.lock();
@@ -293,9 +293,9 @@ impl Replication {
     /// Makes this server a primary. The server gets a new replication id, and its log continues from the replicated
     /// history. Returns `false` if the server was already a primary.
     ///
-    /// The stream from the old primary must already be stopped, and `all` must hold every shard lock.
+    /// The stream from the old primary must already be stopped, and `all` must hold every stripe lock.
     pub fn become_primary(&self, all: &Locked<'_>) -> bool {
-        assert!(all.holds_all(), "a role change requires all shard locks");
+        assert!(all.holds_all(), "a role change requires all stripe locks");
         {
             let mut state = self.state.lock();
             if state.role == ConfiguredRole::Primary {
@@ -357,7 +357,7 @@ impl Replication {
     /// takes a new id, because other servers may have logged more writes under the old id. As in Redis 7.0.15, the old
     /// id becomes the secondary id. Replicas can therefore partially resync unless they are past the file's offset.
     ///
-    /// Returns `false` if the file records no id and offset. `all` must hold every shard lock, so that the role cannot
+    /// Returns `false` if the file records no id and offset. `all` must hold every stripe lock, so that the role cannot
     /// change.
     pub fn restore(&self, all: &Locked<'_>, loaded: &Loaded) -> bool {
         assert!(all.holds_all(), "a cluster may change the role at any time");

@@ -1,13 +1,13 @@
 //! The replica's side of replication: the current primary and the state of the link to it.
 //!
 //! ```text
-//! REPLICAOF (every shard locked) -> stops the old Link and creates a new one
+//! REPLICAOF (every stripe locked) -> stops the old Link and creates a new one
 //! thread `replica` -> the current Link: connect, handshake, full or partial sync, stream; retry on failure
 //! ```
 //!
-//! Stopping a link requires all shard locks, and applying a replicated command requires at least one, so the two cannot
-//! overlap. Once REPLICAOF takes effect, nothing more from the old primary is applied. In a cluster, the log can be ahead
-//! of the data, so the locks must come from [`holdfast_engine::Engine::lock_all_applied`].
+//! Stopping a link requires all stripe locks, and applying a replicated command requires at least one, so the two
+//! cannot overlap. Once REPLICAOF takes effect, nothing more from the old primary is applied. In a cluster, the log can
+//! be ahead of the data, so the locks must come from [`holdfast_engine::Engine::lock_all_applied`].
 
 pub(crate) mod divergence;
 mod format;
@@ -83,7 +83,7 @@ pub struct PrimaryLink {
     pub port: u16,
     /// The primary's node id in cluster mode. A server with a different id is rejected.
     node: Option<NodeId>,
-    /// True once the link must stop. The flag is set while all shards are locked.
+    /// True once the link must stop. The flag is set while all stripes are locked.
     stop: Arc<AtomicBool>,
     state: AtomicU8,
     /// Interrupts the connect and the handshake when the link stops.
@@ -214,7 +214,7 @@ impl PrimaryLink {
         }
     }
 
-    /// Stops the link, so that no more commands from this primary are applied. Every shard must be locked.
+    /// Stops the link, so that no more commands from this primary are applied. Every stripe must be locked.
     fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         self.stopping.notify();
@@ -273,7 +273,7 @@ impl Follower {
     }
 
     /// Marks the data as incomplete, because this server is about to replicate a different dataset. The caller must
-    /// lock all shards and pass the guard as `_all`.
+    /// lock all stripes and pass the guard as `_all`.
     pub fn mark_data_incomplete(&self, _all: &mut Locked<'_>) {
         self.set_whole(false);
     }
@@ -293,7 +293,7 @@ impl Follower {
     }
 
     /// Stops replication at shutdown, so that no command is applied after the final save begins. Does nothing on a
-    /// primary. The caller must lock all shards and pass the guard as `_all`.
+    /// primary. The caller must lock all stripes and pass the guard as `_all`.
     pub fn halt(&self, _all: &mut Locked<'_>) {
         if let Some(link) = &*self.link.lock() {
             link.stop();
@@ -349,8 +349,8 @@ impl Follower {
 
 /// Starts replicating from another server. In cluster mode, `node` is that server's node id.
 ///
-/// The caller must block all writes. `all` must lock every shard. `_functions` locks the function libraries, because
-/// commands such as FUNCTION LOAD write to the log without locking a shard.
+/// The caller must block all writes. `all` must lock every stripe. `_functions` locks the function libraries, because
+/// commands such as FUNCTION LOAD write to the log without locking a stripe.
 pub fn follow(
     replication: &Arc<Replication>,
     all: &mut Locked<'_>,
@@ -384,7 +384,7 @@ pub fn follow(
 }
 
 /// Makes a new replica ask for a full sync, because it is about to get writes that its primary does not have. `all` must
-/// lock every shard.
+/// lock every stripe.
 pub fn require_full_sync(replication: &Replication, all: &mut Locked<'_>) {
     replication.follower.halt(all);
     replication.note_diverged();
@@ -392,7 +392,8 @@ pub fn require_full_sync(replication: &Replication, all: &mut Locked<'_>) {
 }
 
 /// Waits until this replica has applied every write that it has acknowledged. [`Replication::lacks_valid_data`] then
-/// tells whether one of them failed. That holds for as long as the result is kept. The caller must hold no shard locks.
+/// tells whether one of them failed. That holds for as long as the result is kept. The caller must hold no stripe
+/// locks.
 pub fn finish_applying(replication: &Replication) -> UnappliedPause<'_> {
     let pause = replication.engine.log.pause_unapplied();
     pause.wait_until_applied();
@@ -408,8 +409,8 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
     if !replication.become_primary(all) {
         return false;
     }
-    // This server may have writes from the old primary that the other replicas do not have yet. Treat every shard as if
-    // it had been changed at the offset of the last such write. A reply that involves any key then waits until the
+    // This server may have writes from the old primary that the other replicas do not have yet. Treat every stripe as
+    // if it had been changed at the offset of the last such write. A reply that involves any key then waits until the
     // replicas have those writes.
     all.note_logged(replication.engine.log.last_change_offset());
     let history = replication.history();

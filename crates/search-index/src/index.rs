@@ -26,7 +26,7 @@ use crate::{
     SearchStatistics, SourceDocument,
 };
 
-/// Time limit for re-running a query against one changed document. The caller holds a shard lock during that time.
+/// Time limit for re-running a query against one changed document. The caller holds a stripe lock during that time.
 const RECHECK_TIME_LIMIT: Duration = Duration::from_millis(100);
 
 /// The documents of one index, split into partitions that are locked independently.

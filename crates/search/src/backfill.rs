@@ -1,10 +1,10 @@
-//! Adds the existing keys to an index, in steps that each lock one shard briefly.
+//! Adds the existing keys to an index, in steps that each lock one stripe briefly.
 //!
-//! The scan starts after the index is published. Both the scan and the write listener index a key under its shard's
-//! lock, so they can run in any order. A write that began before the index was published ends before its shard is
+//! The scan starts after the index is published. Both the scan and the write listener index a key under its stripe's
+//! lock, so they can run in any order. A write that began before the index was published ends before its stripe is
 //! scanned.
 //!
-//! After the scan of a partition, further steps complete its saved graphs. They lock no shard.
+//! After the scan of a partition, further steps complete its saved graphs. They lock no stripe.
 //!
 //! Must not know: commands.
 
@@ -26,9 +26,9 @@ use crate::catalog::SearchCatalog;
 use crate::jobs::{JobProgress, SearchJob, SearchJobs};
 use crate::keeper::CatalogKeeper;
 use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
-use crate::progress::ShardCursor;
+use crate::progress::StripeCursor;
 
-/// Time limit for one step, which holds a shard's lock. A step always finishes its current key.
+/// Time limit for one step, which holds a stripe's lock. A step always finishes its current key.
 const STEP_TIME: Duration = Duration::from_micros(250);
 /// Maximum number of keys in a "small" database, which FT.CREATE tries to index completely before it replies.
 const SMALL_DATABASE_KEYS: usize = 10_000;
@@ -39,7 +39,7 @@ const LARGE_SCAN_TIME: Duration = Duration::from_millis(10);
 /// Interval between progress lines in the log.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The scan of the shards of one partition.
+/// The scan of the stripes of one partition.
 #[derive(Debug)]
 struct PartitionScan {
     keeper: Weak<CatalogKeeper>,
@@ -68,7 +68,7 @@ pub(crate) fn start(
 }
 
 /// Helps with the scan on the calling thread for a short time, so that a small index is complete on return. The caller
-/// must either pass the locks on all shards in `held`, or hold no shard lock.
+/// must either pass the locks on all stripes in `held`, or hold no stripe lock.
 pub(crate) fn assist(engine: &Engine, catalog: &SearchCatalog, index: &LiveIndex, held: Option<&Locked<'_>>) {
     if index.build.is_complete() || engine.is_loading() {
         return;
@@ -124,23 +124,23 @@ pub(crate) fn is_memory_full(engine: &Engine, maxmemory: u64) -> bool {
 
 fn is_small(engine: &Engine, held: Option<&Locked<'_>>) -> bool {
     let mut keys = 0;
-    (0..engine.keyspace.shard_count() as u16).all(|shard| {
-        keys += with_shard(engine, held, shard, |locked| {
-            locked.shard_ref(shard).dbs[INDEXED_DB as usize].table.len()
+    (0..engine.keyspace.stripe_count() as u16).all(|stripe| {
+        keys += with_stripe(engine, held, stripe, |locked| {
+            locked.stripe_ref(stripe).dbs[INDEXED_DB as usize].table.len()
         });
         keys <= SMALL_DATABASE_KEYS
     })
 }
 
-fn with_shard<R>(
+fn with_stripe<R>(
     engine: &Engine,
     held: Option<&Locked<'_>>,
-    shard: u16,
+    stripe: u16,
     f: impl FnOnce(&Locked<'_>) -> R,
 ) -> R {
     match held {
         Some(locked) => f(locked),
-        None => f(&engine.keyspace.lock_for_step(shard)),
+        None => f(&engine.keyspace.lock_for_step(stripe)),
     }
 }
 
@@ -168,25 +168,25 @@ fn scan_step(
     held: Option<&Locked<'_>>,
 ) -> JobProgress {
     let build = &index.build;
-    let Some(shard) = build.cursors[partition].lock().shard else {
+    let Some(stripe) = build.cursors[partition].lock().stripe else {
         return JobProgress::Done;
     };
     let reads_ahead = held.is_none() && engine.cold.tier.has_disk();
     if reads_ahead {
         read_next_values(engine, &build.cursors[partition]);
     }
-    with_shard(engine, held, shard, |locked| {
-        // Check under the shard's lock, so that a cancelled scan cannot overwrite a document from a newer index
+    with_stripe(engine, held, stripe, |locked| {
+        // Check under the stripe's lock, so that a cancelled scan cannot overwrite a document from a newer index
         // version.
         if build.is_cancelled.load(Relaxed) {
             return JobProgress::Done;
         }
         let mut cursor = build.cursors[partition].lock();
-        if cursor.shard != Some(shard) {
+        if cursor.stripe != Some(stripe) {
             return JobProgress::Running;
         }
         let end = Instant::now() + STEP_TIME;
-        cursor.refill(&locked.shard_ref(shard).dbs[INDEXED_DB as usize].table, |key| {
+        cursor.refill(&locked.stripe_ref(stripe).dbs[INDEXED_DB as usize].table, |key| {
             index.has_prefix_of(key)
         });
         while let Some(key) = cursor.keys.pop() {
@@ -229,13 +229,13 @@ fn scan_step(
         if !cursor.advance() {
             return JobProgress::Running;
         }
-        build.finish_shard(partition);
-        cursor.shard.map_or(JobProgress::Done, |_| JobProgress::Running)
+        build.finish_stripe(partition);
+        cursor.stripe.map_or(JobProgress::Done, |_| JobProgress::Running)
     })
 }
 
 /// Reads the values of the next keys of a scan from disk. The caller must hold no locks.
-fn read_next_values(engine: &Engine, cursor: &Mutex<ShardCursor>) {
+fn read_next_values(engine: &Engine, cursor: &Mutex<StripeCursor>) {
     const RETRY_DELAY: Duration = Duration::from_millis(100);
     let keys = cursor.lock().keys.clone();
     let mut reads = read_keys(engine, INDEXED_DB, keys.iter().rev().map(|key| &**key));

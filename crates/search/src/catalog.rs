@@ -18,7 +18,7 @@ pub struct SearchCatalog {
     indexes: BTreeMap<Vec<u8>, Arc<LiveIndex>>,
     dictionaries: BTreeMap<Vec<u8>, Arc<DictionaryTerms>>,
     by_prefix: PrefixTable<Arc<LiveIndex>>,
-    /// True if a transaction or script has published this catalog, and may still be running. It holds all shards.
+    /// True if a transaction or script has published this catalog, and may still be running. It holds all stripes.
     pub(crate) is_provisional: AtomicBool,
 }
 

@@ -36,8 +36,8 @@ pub(crate) struct IndexContents {
     pub failures: Mutex<IndexingFailures>,
     pub deferred: DeferredKeys,
     pub histories: OpenHistories,
-    /// Odd while the documents may contain a part of a transaction. That transaction holds all shards. Modified only
-    /// while a shard is locked.
+    /// Odd while the documents may contain a part of a transaction. That transaction holds all stripes. Modified only
+    /// while a stripe is locked.
     pub partial_commits: AtomicU64,
     /// The number of vectors that got their links from a saved graph.
     pub restored_vectors: AtomicU64,
@@ -100,7 +100,7 @@ impl Drop for IndexContents {
     }
 }
 
-/// Returns the number of partitions of each index. It is a power of two, so all keys of a shard share a partition.
+/// Returns the number of partitions of each index. It is a power of two, so all keys of a stripe share a partition.
 pub(crate) fn partition_count(engine: &Engine) -> usize {
     engine.rows.io_threads.next_power_of_two().min(MAX_PARTITIONS)
 }

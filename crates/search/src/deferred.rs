@@ -48,7 +48,7 @@ impl DeferredKeys {
     }
 }
 
-/// Lets a job add `key` to `index`. The key's shard must be locked.
+/// Lets a job add `key` to `index`. The key's stripe must be locked.
 #[cold]
 pub(crate) fn add(keeper: &CatalogKeeper, index: &LiveIndex, key: &[u8]) {
     let deferred = &index.contents.deferred;
@@ -118,7 +118,9 @@ impl SearchJob for DeferredIndexing {
         }
         let _loaded = read_keys(&engine, INDEXED_DB, std::iter::once(&*key));
         let hash = engine.keyspace.hash(&key);
-        let locked = engine.keyspace.lock_for_step(engine.keyspace.shard_of(hash.slot));
+        let locked = engine
+            .keyspace
+            .lock_for_step(engine.keyspace.stripe_of(hash.slot));
         let read = locked
             .value_on_disk(INDEXED_DB, &key)
             .and_then(ColdRef::start_read);

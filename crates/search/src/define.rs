@@ -11,7 +11,7 @@ use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::worker::Source;
 use holdfast_engine::{blocking, execute};
 use holdfast_resp::Reply;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use crate::backfill;
 use crate::catalog::SearchCatalog;
@@ -21,7 +21,7 @@ use crate::distributed::changes;
 use crate::entries::CatalogEntries;
 use crate::live::{INDEXED_DB, LiveIndex};
 use crate::progress::BuildReason;
-use crate::service::{CATALOG_SHARD, SearchService, log_drop, permit};
+use crate::service::{CATALOG_STRIPE, SearchService, log_drop, permit};
 
 /// The handler of every command that changes the catalog.
 pub(crate) fn execute(
@@ -94,10 +94,10 @@ fn commit(
     (before, entries): (&Arc<SearchCatalog>, CatalogEntries),
     dropped: Option<&Arc<LiveIndex>>,
 ) -> Result<bool, ServerError> {
-    let (command, mut shards) = (request.entry, ShardSet::none());
-    shards.add(CATALOG_SHARD);
+    let (command, mut stripes) = (request.entry, StripeSet::none());
+    stripes.add(CATALOG_STRIPE);
     let is_in_transaction = request.locked.is_some();
-    request.with_shards(&shards, |_, w| {
+    request.with_stripes(&stripes, |_, w| {
         admit(Moment::Run, Requester::Any, w, command, &args.frame())
             .map_err(|denial| ServerError(denial.into_text()))?;
         let mut update = service.keeper.lock();
@@ -164,8 +164,8 @@ fn delete_keys(
     index: Arc<LiveIndex>,
 ) -> ServerResult {
     if !request.may_wait() {
-        let deletion = KeyDeletion::new(index, service.engine.keyspace.shard_count());
-        let deleted = request.with_shards(&ShardSet::All, |locked, w| deletion.run_locked(locked, w));
+        let deletion = KeyDeletion::new(index, service.engine.keyspace.stripe_count());
+        let deleted = request.with_stripes(&StripeSet::All, |locked, w| deletion.run_locked(locked, w));
         deleted.map_err(|error| ServerError(error.to_string()))?;
         return request.ok();
     }

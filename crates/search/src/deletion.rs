@@ -1,4 +1,4 @@
-//! Deletes the keys of a dropped index, in steps that each lock one shard briefly. The deletions are logged as DEL.
+//! Deletes the keys of a dropped index, in steps that each lock one stripe briefly. The deletions are logged as DEL.
 //!
 //! Must not know: the catalog, commands.
 
@@ -17,7 +17,7 @@ use holdfast_storage::keyspace::Locked;
 use crate::jobs::{JobProgress, SearchJob};
 use crate::keeper::CatalogKeeper;
 use crate::live::{BEFORE_ANY_EXPIRY_MS, INDEXED_DB, LiveIndex, find_entry};
-use crate::progress::ShardCursor;
+use crate::progress::StripeCursor;
 use crate::reader::has_indexed_type;
 
 /// Maximum number of keys that one step deletes.
@@ -48,7 +48,7 @@ pub(crate) struct KeyDeletion {
     index: Arc<LiveIndex>,
     /// True if the index was fully built when the deletion began.
     is_complete: bool,
-    cursor: ShardCursor,
+    cursor: StripeCursor,
     /// The error of the last key that was kept because its value could not be read.
     read_error: Option<ColdError>,
 }
@@ -62,23 +62,23 @@ pub(crate) struct DeletionJob<F> {
 }
 
 impl KeyDeletion {
-    pub(crate) fn new(index: Arc<LiveIndex>, shards: usize) -> Self {
+    pub(crate) fn new(index: Arc<LiveIndex>, stripes: usize) -> Self {
         Self {
             is_complete: index.build.is_complete(),
             index,
-            cursor: ShardCursor::new(0, 1, shards),
+            cursor: StripeCursor::new(0, 1, stripes),
             read_error: None,
         }
     }
 
-    /// Deletes all keys at once. The caller holds all shards.
+    /// Deletes all keys at once. The caller holds all stripes.
     pub(crate) fn run_locked(
         mut self,
         locked: &mut Locked<'_>,
         w: &mut Worker,
     ) -> Result<(), DeletionInterrupted> {
         let mut skips_held = false;
-        while self.cursor.shard.is_some() {
+        while self.cursor.stripe.is_some() {
             let keys = self.next_keys(locked);
             let keys = self.keep_indexed(keys, w);
             let removable: Vec<_> = keys
@@ -101,10 +101,10 @@ impl KeyDeletion {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns the next batch of keys that match the index's prefixes. The caller must have locked the cursor's shard.
+    /// Returns the next batch of keys that match the index's prefixes. The caller must have locked the cursor's stripe.
     fn next_keys(&mut self, locked: &Locked<'_>) -> Vec<Box<[u8]>> {
-        if let Some(shard) = self.cursor.shard {
-            let table = &locked.shard_ref(shard).dbs[INDEXED_DB as usize].table;
+        if let Some(stripe) = self.cursor.stripe {
+            let table = &locked.stripe_ref(stripe).dbs[INDEXED_DB as usize].table;
             self.cursor.refill(table, |key| self.index.has_prefix_of(key));
         }
         self.cursor
@@ -148,14 +148,14 @@ impl KeyDeletion {
     }
 
     fn step(&mut self, w: &mut Worker, keeper: &CatalogKeeper) -> Result<JobProgress, DeletionInterrupted> {
-        let (engine, Some(shard)) = (w.engine_handle(), self.cursor.shard) else {
+        let (engine, Some(stripe)) = (w.engine_handle(), self.cursor.stripe) else {
             return Ok(JobProgress::Done);
         };
-        let keys = self.next_keys(&engine.keyspace.lock_for_step(shard));
-        // Filter without holding the shard's lock, because the index lookup may have to wait for a running query.
+        let keys = self.next_keys(&engine.keyspace.lock_for_step(stripe));
+        // Filter without holding the stripe's lock, because the index lookup may have to wait for a running query.
         let keys = self.keep_indexed(keys, w);
         let _values = read_keys(&engine, INDEXED_DB, keys.iter().map(|key| &**key));
-        let mut locked = engine.keyspace.lock_for_step(shard);
+        let mut locked = engine.keyspace.lock_for_step(stripe);
         if engine.is_read_only() {
             return Err(DeletionInterrupted::ReadOnly);
         }

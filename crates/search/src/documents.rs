@@ -216,7 +216,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Finds the index that argument 1 names. The command holds a shard, so no other transaction is changing the catalog.
+/// Finds the index that argument 1 names. The command holds a stripe, so no other transaction is changing the catalog.
 fn open_index(ctx: &Ctx<'_, '_>, args: Args<'_>) -> Result<Arc<LiveIndex>, CmdError> {
     if ctx.data.db != INDEXED_DB {
         return Err(CmdError::msg("ERR Indexes cover only database 0"));

@@ -5,8 +5,8 @@
 //! writer                        copy old value -- change key -- commit 7
 //! ```
 //!
-//! Writers copy values only in shards that have an [`OldValueObserver`]. Elsewhere a history learns only that the key has
-//! changed. A query that needs such a key starts the observer and runs again.
+//! Writers copy values only in stripes that have an [`OldValueObserver`]. Elsewhere a history learns only that the key
+//! has changed. A query that needs such a key starts the observer and runs again.
 //!
 //! Must not know: commands, rows.
 
@@ -29,7 +29,7 @@ use crate::keeper::CatalogKeeper;
 use crate::live::INDEXED_DB;
 use crate::run::QueryError;
 
-/// Time for which the observer stays in the shards after the last collision of a query with a write, in ms.
+/// Time for which the observer stays in the stripes after the last collision of a query with a write, in ms.
 const OBSERVER_IDLE_LIMIT_MS: i64 = 10_000;
 /// Values above this size, in bytes, are copied only for a query that has missed such a value.
 const MAX_EAGER_COPY_BYTES: usize = 64 << 10;
@@ -109,17 +109,17 @@ impl OldValueObserver {
         })
     }
 
-    /// Observes the shard `needed`, and all others that are not locked now. The caller must hold no shard lock.
+    /// Observes the stripe `needed`, and all others that are not locked now. The caller must hold no stripe lock.
     pub(crate) fn start(self: &Arc<Self>, engine: &Engine, needed: u16) -> Result<(), QueryError> {
         self.has_collided.store(true, Relaxed);
         self.is_active.store(true, Relaxed);
-        for shard in 0..engine.keyspace.shard_count() as u16 {
-            let locked = match shard == needed {
-                true => Some(crate::run::lock_shard(engine, shard)?),
-                false => engine.keyspace.try_lock_one(shard),
+        for stripe in 0..engine.keyspace.stripe_count() as u16 {
+            let locked = match stripe == needed {
+                true => Some(crate::run::lock_stripe(engine, stripe)?),
+                false => engine.keyspace.try_lock_one(stripe),
             };
             if let Some(mut locked) = locked {
-                locked.shard(shard).observe(Arc::<Self>::clone(self));
+                locked.stripe(stripe).observe(Arc::<Self>::clone(self));
             }
         }
         Ok(())
@@ -183,7 +183,7 @@ impl OpenHistories {
         KeyHistory { owner: self, values }
     }
 
-    /// Records that the commit `version` has changed `key`. Its shard must still be locked.
+    /// Records that the commit `version` has changed `key`. Its stripe must still be locked.
     pub(crate) fn commit(&self, key: &[u8], version: u64) {
         self.for_each(|_, values| values.commit(key, version));
     }
@@ -212,8 +212,8 @@ impl KeyHistory<'_> {
         self.values.lock().view = version;
     }
 
-    /// Returns the entry that a key had in the view, or `None` if it has not changed. Its `shard` must be locked.
-    pub(crate) fn old_entry(&self, key: &[u8], shard: u16) -> Result<Option<Arc<Mutex<Entry>>>, QueryError> {
+    /// Returns the entry that a key had in the view, or `None` if it has not changed. Its `stripe` must be locked.
+    pub(crate) fn old_entry(&self, key: &[u8], stripe: u16) -> Result<Option<Arc<Mutex<Entry>>>, QueryError> {
         let mut values = self.values.lock();
         if let Some(share) = values.exceeded_share {
             return Err(QueryError::OldValueMemory(share));
@@ -226,7 +226,7 @@ impl KeyHistory<'_> {
             Some(old @ (OldValue::TooLarge | OldValue::Unobserved)) => {
                 values.copies_large_values |= matches!(old, OldValue::TooLarge);
                 values.view = u64::MAX;
-                Err(QueryError::KeyChanged(shard))
+                Err(QueryError::KeyChanged(stripe))
             }
         }
     }

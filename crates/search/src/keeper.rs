@@ -1,6 +1,6 @@
 //! Publishes the current catalog, and keeps its indexes in sync with the keyspace.
 //!
-//! The lock order is: shards, then [`CatalogKeeper::lock`], then the references to the catalog.
+//! The lock order is: stripes, then [`CatalogKeeper::lock`], then the references to the catalog.
 //!
 //! Must not know: commands, files.
 
@@ -31,8 +31,8 @@ use crate::history::{self, OldValueObserver};
 use crate::jobs::SearchJobs;
 use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
 use crate::progress::BuildReason;
-use crate::run::{QueryError, lock_shard};
-use crate::service::CATALOG_SHARD;
+use crate::run::{QueryError, lock_stripe};
+use crate::service::CATALOG_STRIPE;
 use crate::{backfill, deferred, saved};
 
 /// Owns the current catalog. It is registered with the engine as a change listener, and the engine keeps it alive.
@@ -67,7 +67,7 @@ struct ThreadCatalog(RwLock<Arc<SearchCatalog>>);
 pub(crate) struct CatalogUpdate<'k> {
     keeper: &'k CatalogKeeper,
     pub current: Arc<SearchCatalog>,
-    /// Set this if the caller holds all shards, and may make more changes before it unlocks them.
+    /// Set this if the caller holds all stripes, and may make more changes before it unlocks them.
     pub is_provisional: bool,
     graphs: MutexGuard<'k, SavedGraphs>,
 }
@@ -99,13 +99,13 @@ impl CatalogKeeper {
     }
 
     /// Returns a catalog that shows no part of a running transaction. May wait for that transaction, so the caller must
-    /// hold no shard lock.
+    /// hold no stripe lock.
     pub(crate) fn settled_catalog(&self, engine: &Engine) -> Result<Arc<SearchCatalog>, QueryError> {
         let catalog = self.catalog();
         if !catalog.is_provisional.load(SeqCst) {
             return Ok(catalog);
         }
-        let _transaction_has_ended = lock_shard(engine, CATALOG_SHARD)?;
+        let _transaction_has_ended = lock_stripe(engine, CATALOG_STRIPE)?;
         let catalog = self.catalog();
         catalog.is_provisional.store(false, SeqCst);
         Ok(catalog)

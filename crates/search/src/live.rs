@@ -191,10 +191,10 @@ pub(crate) fn key_budget(limit_bytes: usize, indexes: usize) -> usize {
     limit_bytes / indexes.max(1)
 }
 
-/// Finds a key of the indexed database, even if it has expired. Its shard must be locked.
+/// Finds a key of the indexed database, even if it has expired. Its stripe must be locked.
 pub(crate) fn find_entry<'l>(locked: &'l Locked<'_>, key: &[u8], hash: KeyHash) -> Option<&'l Entry> {
-    let shard = locked.shard_ref(locked.keyspace().shard_of(hash.slot));
-    let table = &shard.dbs[INDEXED_DB as usize].table;
+    let stripe = locked.stripe_ref(locked.keyspace().stripe_of(hash.slot));
+    let table = &stripe.dbs[INDEXED_DB as usize].table;
     Some(table.get(table.find(hash.hash, key)?))
 }
 
@@ -222,10 +222,10 @@ fn next_build(
             record.scanned_fields > old.scanned_fields || !old.build.is_complete(),
         ),
     };
-    let shards = if scans { engine.keyspace.shard_count() } else { 0 };
+    let stripes = if scans { engine.keyspace.stripe_count() } else { 0 };
     Arc::new(IndexBuild::new(
         reason,
-        shards,
+        stripes,
         partition_count(engine),
         has_graphs,
     ))

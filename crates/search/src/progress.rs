@@ -25,9 +25,9 @@ pub enum BuildReason {
 pub(crate) struct IndexBuild {
     pub reason: BuildReason,
     pub began: Instant,
-    /// One cursor per partition. To run a step, a thread must lock the cursor's current shard first, and then the
+    /// One cursor per partition. To run a step, a thread must lock the cursor's current stripe first, and then the
     /// cursor.
-    pub cursors: Box<[Mutex<ShardCursor>]>,
+    pub cursors: Box<[Mutex<StripeCursor>]>,
     /// Set when the index is dropped or another scan replaces this one.
     pub is_cancelled: AtomicBool,
     /// True while the scan waits because memory is full.
@@ -43,7 +43,7 @@ pub(crate) struct IndexBuild {
 /// What a build is doing in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BuildStage {
-    /// Adds the existing keys. The unit of work is a shard.
+    /// Adds the existing keys. The unit of work is a stripe.
     Scanning,
     /// Links the vectors that the saved graphs lack. The unit of work is an insertion.
     Linking,
@@ -59,30 +59,31 @@ struct PartitionProgress {
     measured_from: (Instant, usize),
 }
 
-/// A cursor over every `stride`-th shard. Like SCAN, it finds every key that exists for the whole duration of the scan.
+/// A cursor over every `stride`-th stripe. Like SCAN, it finds every key that exists for the whole duration of the
+/// scan.
 #[derive(Debug)]
-pub(crate) struct ShardCursor {
-    /// The current shard, or `None` at the end.
-    pub shard: Option<u16>,
-    /// The keys of the current shard that were found but not processed yet.
+pub(crate) struct StripeCursor {
+    /// The current stripe, or `None` at the end.
+    pub stripe: Option<u16>,
+    /// The keys of the current stripe that were found but not processed yet.
     pub keys: Vec<Box<[u8]>>,
     /// The values of the next `keys` that were read from disk.
     pub reads: Vec<std::sync::Arc<dyn holdfast_storage::cold::ColdRead>>,
     /// The table's scan cursor, or `None` after the last bucket.
     bucket: Option<u64>,
     stride: usize,
-    shards: usize,
+    stripes: usize,
 }
 
 impl IndexBuild {
-    /// Creates the progress of a scan of `shards` shards. With 0 shards, the build is complete.
-    pub(crate) fn new(reason: BuildReason, shards: usize, partitions: usize, has_graphs: bool) -> Self {
-        let cursor = |first| Mutex::new(ShardCursor::new(first, partitions, shards));
+    /// Creates the progress of a scan of `stripes` stripes. With 0 stripes, the build is complete.
+    pub(crate) fn new(reason: BuildReason, stripes: usize, partitions: usize, has_graphs: bool) -> Self {
+        let cursor = |first| Mutex::new(StripeCursor::new(first, partitions, stripes));
         let progress = |first| {
-            let own_shards = (first..shards).step_by(partitions).len();
-            Mutex::new(PartitionProgress::new(BuildStage::Scanning, own_shards))
+            let own_stripes = (first..stripes).step_by(partitions).len();
+            Mutex::new(PartitionProgress::new(BuildStage::Scanning, own_stripes))
         };
-        let scanned = 0..partitions.min(shards);
+        let scanned = 0..partitions.min(stripes);
         Self {
             reason,
             began: Instant::now(),
@@ -146,8 +147,8 @@ impl IndexBuild {
         }
     }
 
-    /// Records that a shard has been scanned.
-    pub(crate) fn finish_shard(&self, partition: usize) {
+    /// Records that a stripe has been scanned.
+    pub(crate) fn finish_stripe(&self, partition: usize) {
         self.partitions[partition].lock().remaining -= 1;
     }
 
@@ -190,19 +191,19 @@ impl PartitionProgress {
     }
 }
 
-impl ShardCursor {
-    pub(crate) fn new(first: usize, stride: usize, shards: usize) -> Self {
+impl StripeCursor {
+    pub(crate) fn new(first: usize, stride: usize, stripes: usize) -> Self {
         Self {
-            shard: Some(first as u16),
+            stripe: Some(first as u16),
             keys: Vec::new(),
             reads: Vec::new(),
             bucket: Some(0),
             stride,
-            shards,
+            stripes,
         }
     }
 
-    /// Fills `keys` with the wanted keys from the next buckets of `table`, which must be the current shard's table.
+    /// Fills `keys` with the wanted keys from the next buckets of `table`, which must be the current stripe's table.
     /// Does nothing unless `keys` is empty.
     pub(crate) fn refill(&mut self, table: &KeyTable, is_wanted: impl Fn(&[u8]) -> bool) {
         if !self.keys.is_empty() {
@@ -219,16 +220,16 @@ impl ShardCursor {
         }
     }
 
-    /// Moves to the next shard if the current one is complete. Returns `true` if it has moved.
+    /// Moves to the next stripe if the current one is complete. Returns `true` if it has moved.
     pub(crate) fn advance(&mut self) -> bool {
-        let Some(shard) = self
-            .shard
+        let Some(stripe) = self
+            .stripe
             .filter(|_| self.bucket.is_none() && self.keys.is_empty())
         else {
             return false;
         };
-        let next = usize::from(shard) + self.stride;
-        self.shard = (next < self.shards).then_some(next as u16);
+        let next = usize::from(stripe) + self.stride;
+        self.stripe = (next < self.stripes).then_some(next as u16);
         self.bucket = Some(0);
         true
     }
@@ -248,17 +249,17 @@ mod tests {
                 .map(|eta| eta.as_secs())
         };
         assert_eq!(build.describe(), "0% done");
-        build.finish_shard(0);
+        build.finish_stripe(0);
         assert_eq!(eta_after_a_minute(), Some(180));
         assert!(build.describe().starts_with("6% done, about "));
         build.note_waiting(0);
         assert_eq!(eta_after_a_minute(), None);
-        build.finish_shard(0);
+        build.finish_stripe(0);
         assert_eq!(eta_after_a_minute(), Some(120));
 
         [0, 0, 1, 1, 1, 1]
             .into_iter()
-            .for_each(|partition| build.finish_shard(partition));
+            .for_each(|partition| build.finish_stripe(partition));
         assert!(!build.note_linking(1, 0) && !build.note_linking(1, 0));
         assert!(!build.note_linking(0, 1000) && !build.note_linking(0, 200));
         assert_eq!((build.fraction(), eta_after_a_minute()), (0.95, Some(15)));

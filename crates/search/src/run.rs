@@ -5,7 +5,7 @@
 //!                                     search, load     one per node    merge, remaining steps
 //! ```
 //!
-//! Only `handlers` knows sessions, and only `local` locks shards.
+//! Only `handlers` knows sessions, and only `local` locks stripes.
 //!
 //! Must not know: how indexes are kept up to date.
 
@@ -42,7 +42,7 @@ pub use arguments::QueryEnvironment;
 pub(crate) use cursors::CursorTable;
 pub use error::QueryError;
 pub use local::QueryScope;
-pub(crate) use local::lock_shard;
+pub(crate) use local::lock_stripe;
 pub use parsed::QueryCommand;
 pub(crate) use reply::{MISSING_NODES_WARNING, QueryWarnings};
 pub use request::{PartialResult, QueryRequest};

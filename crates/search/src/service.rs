@@ -30,9 +30,9 @@ use crate::progress::BuildReason;
 use crate::run::{CursorTable, meter};
 use crate::style::catalog_error;
 
-/// The shard that is locked while a catalog change is made and logged, to exclude snapshots, flushes and role changes.
-/// Any shard would do, because those operations lock all shards.
-pub(crate) const CATALOG_SHARD: u16 = 0;
+/// The stripe that is locked while a catalog change is made and logged, to exclude snapshots, flushes and role changes.
+/// Any stripe would do, because those operations lock all stripes.
+pub(crate) const CATALOG_STRIPE: u16 = 0;
 
 /// The changes that are queued behind one query may take `reserve-shares queries` divided by this number.
 const QUEUE_LIMIT_DIVISOR: u64 = 8;
@@ -82,7 +82,7 @@ impl SearchService {
     }
 
     /// Makes the catalog match `entries`, and builds new indexes in the background. Does not append to the command log
-    /// or lock any shard.
+    /// or lock any stripe.
     pub fn install(&self, entries: CatalogEntries, reason: BuildReason) {
         self.keeper.lock().install(entries, reason);
     }
@@ -133,7 +133,7 @@ impl SearchService {
         report: impl FnOnce(Result<(), DeletionInterrupted>) + Send + 'static,
     ) {
         let job = DeletionJob {
-            deletion: KeyDeletion::new(index, self.engine.keyspace.shard_count()),
+            deletion: KeyDeletion::new(index, self.engine.keyspace.stripe_count()),
             keeper: Arc::clone(&self.keeper),
             report: Some(report),
         };
@@ -179,7 +179,7 @@ impl SearchService {
 
     /// Drops a TEMPORARY index and deletes its keys, unless writes are not possible now.
     fn drop_expired(&self, w: &mut Worker, index: &Arc<LiveIndex>) {
-        let Some(mut catalog_shard) = self.engine.keyspace.try_lock_one(CATALOG_SHARD) else {
+        let Some(mut catalog_stripe) = self.engine.keyspace.try_lock_one(CATALOG_STRIPE) else {
             return;
         };
         let (update, name) = (self.keeper.lock(), index.definition.name.as_bytes());
@@ -191,7 +191,7 @@ impl SearchService {
         let Ok(outcome) = outcome else { return };
         let change = Change::begin(w, ChangeKind::Write);
         log_drop(w, index);
-        change.commit(w, &mut catalog_shard);
+        change.commit(w, &mut catalog_stripe);
         update.install(outcome.entries, BuildReason::Created);
         w.notify_log();
         tracing::info!("Temporary search index {} has expired", index.definition.name);

@@ -84,13 +84,13 @@ const JOBS: &[(&str, u32, Job)] = &[
 #[derive(Debug)]
 struct Cron {
     server: Arc<Server>,
-    /// Shard at which the search for expired keys resumes.
-    expire_shard: usize,
+    /// Stripe at which the search for expired keys resumes.
+    expire_stripe: usize,
     expire_pace: TimeBudget,
     /// Set if the last search found no key with a TTL: the number of commands before that search, and its time.
     without_ttls: Option<(u64, Instant)>,
-    /// Shard at which the search for expired hash fields resumes.
-    fields_shard: usize,
+    /// Stripe at which the search for expired hash fields resumes.
+    fields_stripe: usize,
     fields_pace: TimeBudget,
     defrag: DefragJob,
     last_rates: Option<(Instant, Counters)>,
@@ -102,10 +102,10 @@ impl Cron {
     fn new(server: &Arc<Server>) -> Self {
         Self {
             server: Arc::clone(server),
-            expire_shard: 0,
+            expire_stripe: 0,
             expire_pace: TimeBudget::default(),
             without_ttls: None,
-            fields_shard: 0,
+            fields_stripe: 0,
             fields_pace: TimeBudget::default(),
             defrag: DefragJob::default(),
             last_rates: None,
@@ -187,7 +187,7 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         return; // writes are throttled, and deleting keys would grow the same buffers
     }
     let (commands, began) = (w.engine.totals().commands, Instant::now());
-    // The search locks every shard, which is most of the work of an idle server.
+    // The search locks every stripe, which is most of the work of an idle server.
     if without_ttls.is_some_and(|(before, at)| before == commands && began - at < MAX_SKIP_TIME) {
         cron.without_ttls = without_ttls;
         return;
@@ -207,20 +207,20 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         .fetch_add(u64::from(!complete), Ordering::Relaxed);
 }
 
-/// Removes expired keys, shard by shard. Each chunk of a hash table records its earliest expiry time, so chunks without
-/// expired keys are skipped cheaply. Returns `false` if time ran out before all shards were scanned.
+/// Removes expired keys, stripe by stripe. Each chunk of a hash table records its earliest expiry time, so chunks
+/// without expired keys are skipped cheaply. Returns `false` if time ran out before all stripes were scanned.
 fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     let engine = Arc::clone(&w.engine);
     let effort = engine.config.active_expire_effort();
     let budget = cron.expire_pace.budget(period(&engine), effort * 25);
-    let shards = engine.keyspace.shard_count();
-    for _ in 0..shards {
-        let shard = (cron.expire_shard % shards) as u16;
-        for db in volatile_dbs(&engine, shard) {
+    let stripes = engine.keyspace.stripe_count();
+    for _ in 0..stripes {
+        let stripe = (cron.expire_stripe % stripes) as u16;
+        for db in volatile_dbs(&engine, stripe) {
             cron.without_ttls = None;
             let mut chunk = 0;
             loop {
-                match execute::expire_chunk(w, db, shard, chunk) {
+                match execute::expire_chunk(w, db, stripe, chunk) {
                     ChunkState::Missing => break,
                     ChunkState::Clean => chunk += 1,
                     ChunkState::HasMore => {}
@@ -230,12 +230,12 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
                 }
             }
         }
-        cron.expire_shard = (usize::from(shard) + 1) % shards;
+        cron.expire_stripe = (usize::from(stripe) + 1) % stripes;
     }
     cron.expire_pace.note(true)
 }
 
-/// Removes expired hash fields. Skips the shards in which no field has expired yet. Returns immediately if no hash
+/// Removes expired hash fields. Skips the stripes in which no field has expired yet. Returns immediately if no hash
 /// field has a TTL.
 fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
@@ -247,12 +247,12 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     }
     let began = Instant::now();
     let budget = cron.fields_pace.budget(period(&engine), MIN_BUDGET_PERMILLE);
-    let shards = engine.keyspace.shard_count();
-    for _ in 0..shards {
-        let shard = (cron.fields_shard % shards) as u16;
+    let stripes = engine.keyspace.stripe_count();
+    for _ in 0..stripes {
+        let stripe = (cron.fields_stripe % stripes) as u16;
         loop {
             let mut due: Vec<(u32, Box<[u8]>)> = Vec::new();
-            for (db, d) in (0..).zip(engine.keyspace.lock_for_step(shard).shard(shard).dbs.iter()) {
+            for (db, d) in (0..).zip(engine.keyspace.lock_for_step(stripe).stripe(stripe).dbs.iter()) {
                 let more = BATCH - due.len();
                 due.extend(d.fields.due(w.now_ms, more).map(|key| (db, key.into())));
             }
@@ -269,7 +269,7 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
                 break;
             }
         }
-        cron.fields_shard = (usize::from(shard) + 1) % shards;
+        cron.fields_stripe = (usize::from(stripe) + 1) % stripes;
     }
     cron.fields_pace.note(true);
 }
@@ -305,10 +305,10 @@ fn period(engine: &Engine) -> Duration {
     Duration::from_secs(1) / hz
 }
 
-/// Returns the numbers of the databases in `shard` that contain at least one key with a TTL.
-fn volatile_dbs(engine: &Engine, shard: u16) -> Vec<u32> {
-    let mut locked = engine.keyspace.lock_one(shard);
-    let dbs = locked.shard(shard).dbs.iter().enumerate();
+/// Returns the numbers of the databases in `stripe` that contain at least one key with a TTL.
+fn volatile_dbs(engine: &Engine, stripe: u16) -> Vec<u32> {
+    let mut locked = engine.keyspace.lock_one(stripe);
+    let dbs = locked.stripe(stripe).dbs.iter().enumerate();
     dbs.filter(|(_, db)| db.table.volatile_len() > 0)
         .map(|(i, _)| i as u32)
         .collect()

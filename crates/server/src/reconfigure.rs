@@ -10,7 +10,7 @@ use crate::commands::cluster_wide::users;
 use crate::server::Server;
 use crate::startup;
 
-/// Sets all directives on this node, or none. `may_snapshot` is false inside EXEC, because a snapshot needs the shard
+/// Sets all directives on this node, or none. `may_snapshot` is false inside EXEC, because a snapshot needs the stripe
 /// locks that EXEC holds.
 ///
 /// # Errors
@@ -33,7 +33,7 @@ pub fn set(
     let current = |&(name, _): &(_, _)| Some((name, config.print(Param::find(name)?)));
     let before: Vec<_> = pairs.iter().filter_map(current).collect();
     let changed = update(pairs)?;
-    // The start of the AOF is the one effect that fails after the commit. Its first snapshot needs the shard locks, so
+    // The start of the AOF is the one effect that fails after the commit. Its first snapshot needs the stripe locks, so
     // an update cannot wait for it. A second update restores the old values.
     if may_snapshot
         && changed.contains(&Param::Appendonly)

@@ -18,7 +18,7 @@ use holdfast_engine::{REDIS_VERSION, VERSION, acl};
 use holdfast_forwarding::transport::LinkTransport;
 use holdfast_persistence::{DiskOptions, encryption, leftovers};
 use holdfast_replication::{files, replica};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -309,7 +309,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
     let (done, loaded) = tokio::sync::oneshot::channel();
     if let Some((host, port)) = server.engine.config.replicaof() {
         // Replication starts once the local data has been loaded.
-        let mut all = server.engine.keyspace.lock(&ShardSet::All);
+        let mut all = server.engine.keyspace.lock(&StripeSet::All);
         let functions = server.engine.scripts.libraries.change();
         replica::follow(&server.replication, &mut all, &functions, host, port, None);
     }

@@ -40,7 +40,7 @@ use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
 use crate::evict::Victim;
 use crate::features::DataFeatures;
-use crate::keyspace::{Db, HashCache, HashedKey, KeyHash, Keyspace, Locked, Shard};
+use crate::keyspace::{Db, HashCache, HashedKey, KeyHash, Keyspace, Locked, Stripe};
 use crate::slot::key_slot;
 use crate::snapshot::{self, SnapshotCut};
 use crate::value::{Kind, Value, ValueMut, ValueRef};
@@ -72,7 +72,7 @@ pub enum OnExpired {
     Ignore,
 }
 
-/// The handle through which one command reads and writes keys. It covers only the shards that the command has locked.
+/// The handle through which one command reads and writes keys. It covers only the stripes that the command has locked.
 #[derive(Debug)]
 pub struct Data<'a, 'k> {
     locked: &'a mut Locked<'k>,
@@ -95,7 +95,7 @@ pub struct Data<'a, 'k> {
 }
 
 impl<'a, 'k> Data<'a, 'k> {
-    /// Creates a view of database `db` in the locked shards at time `now_ms`.
+    /// Creates a view of database `db` in the locked stripes at time `now_ms`.
     #[inline]
     pub fn new(
         locked: &'a mut Locked<'k>,
@@ -128,15 +128,15 @@ impl<'a, 'k> Data<'a, 'k> {
         self.locked.keyspace()
     }
 
-    /// Returns the locked shards, for commands that work on whole databases.
+    /// Returns the locked stripes, for commands that work on whole databases.
     pub fn locked(&mut self) -> &mut Locked<'k> {
         self.locked
     }
 
-    /// Releases the current shard and locks `shard` instead. This lets a command scan all shards without blocking other
-    /// commands. See [`Locked::switch_shard`].
-    pub fn switch_shard(&mut self, shard: u16) {
-        self.locked.switch_shard(shard);
+    /// Releases the current stripe and locks `stripe` instead. This lets a command scan all stripes without blocking
+    /// other commands. See [`Locked::switch_stripe`].
+    pub fn switch_stripe(&mut self, stripe: u16) {
+        self.locked.switch_stripe(stripe);
     }
 
     #[inline(always)]
@@ -147,8 +147,8 @@ impl<'a, 'k> Data<'a, 'k> {
     /// Finds a key, even if it has expired.
     fn locate(&mut self, db: u32, key: &[u8]) -> Option<(u16, Pos)> {
         let h = self.hash(key);
-        let s = self.keyspace().shard_of(h.slot);
-        Some((s, self.locked.shard(s).dbs[db as usize].table.find(h.hash, key)?))
+        let s = self.keyspace().stripe_of(h.slot);
+        Some((s, self.locked.stripe(s).dbs[db as usize].table.find(h.hash, key)?))
     }
 
     /// Finds a live key. An expired key is handled according to `on_expired`.
@@ -166,8 +166,8 @@ impl<'a, 'k> Data<'a, 'k> {
     #[inline(always)]
     fn find_inline(&mut self, db: u32, key: &[u8]) -> Option<(u16, Pos)> {
         let h = self.hash(key);
-        let s = self.keyspace().shard_of(h.slot);
-        let d = &self.locked.shard(s).dbs[db as usize];
+        let s = self.keyspace().stripe_of(h.slot);
+        let d = &self.locked.stripe(s).dbs[db as usize];
         let (pos, entry) = d.table.find_entry(h.hash, key)?;
         match entry.expire_at_ms() {
             Some(at) if at <= self.now_ms => self.expired(db, s, pos),
@@ -190,12 +190,12 @@ impl<'a, 'k> Data<'a, 'k> {
 
     fn remove_silently(&mut self, db: u32, s: u16, pos: Pos, why: RemovalCause) {
         let keyspace = self.keyspace();
-        let shard = self.locked.shard(s);
-        save_pre_image(shard, db, pos);
-        let entry = remove_entry(keyspace, &mut shard.dbs[db as usize], pos);
+        let stripe = self.locked.stripe(s);
+        save_pre_image(stripe, db, pos);
+        let entry = remove_entry(keyspace, &mut stripe.dbs[db as usize], pos);
         let key: Box<[u8]> = entry.key().into();
-        shard.touch(db, &key);
-        signal_key_removed(self.effects, shard, db, &key, &entry);
+        stripe.touch(db, &key);
+        signal_key_removed(self.effects, stripe, db, &key, &entry);
         let kind = entry.kind();
         self.effects.retire(db, &key, entry);
         note_touched(self.effects, db, &key);
@@ -209,7 +209,7 @@ impl<'a, 'k> Data<'a, 'k> {
 
     fn entry(&mut self, s: u16, pos: Pos) -> &Entry {
         let db = self.db as usize;
-        self.locked.shard(s).dbs[db].table.get(pos)
+        self.locked.stripe(s).dbs[db].table.get(pos)
     }
 
     /// Sets a key to a value of any type.
@@ -230,9 +230,9 @@ impl<'a, 'k> Data<'a, 'k> {
         match self.find_inline(db, key) {
             Some((s, pos)) => {
                 let (access, now_ms, keyspace) = (&self.access, self.now_ms, self.keyspace());
-                let shard = self.locked.shard(s);
-                save_pre_image(shard, db, pos);
-                let d = &mut shard.dbs[db as usize];
+                let stripe = self.locked.stripe(s);
+                save_pre_image(stripe, db, pos);
+                let d = &mut stripe.dbs[db as usize];
                 let table = &mut d.table;
                 let mut entry = table.get_mut_unmeasured(pos);
                 let had = entry.expire_at_ms();
@@ -265,7 +265,7 @@ impl<'a, 'k> Data<'a, 'k> {
                     table.note_expiry(pos, had.is_some());
                 }
                 keyspace.note_fields(d, key, next_field, new_next_field);
-                if changed_kind && shard.is_awaited(db, key) {
+                if changed_kind && stripe.is_awaited(db, key) {
                     self.effects.ready.push((db, key.into()));
                 }
 
@@ -273,7 +273,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 if event.0 != Class::String || event == Event::SET {
                     self.effects.overwritten(db, key, changed_kind);
                 }
-                record_change(shard, self.effects, db, key, event);
+                record_change(stripe, self.effects, db, key, event);
             }
             None => {
                 let at = match expiry {
@@ -282,7 +282,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 };
                 let (s, _) = self.insert_prebuilt(db, key, create(at));
                 self.announce_new(db, key);
-                self.changed_in_shard(s, db, key, event);
+                self.changed_in_stripe(s, db, key, event);
             }
         }
     }
@@ -311,11 +311,11 @@ impl<'a, 'k> Data<'a, 'k> {
 
     fn remove_at(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Entry {
         let keyspace = self.keyspace();
-        let shard = self.locked.shard(s);
-        save_pre_image(shard, db, pos);
-        let entry = remove_entry(keyspace, &mut shard.dbs[db as usize], pos);
-        shard.touch(db, key);
-        signal_key_removed(self.effects, shard, db, key, &entry);
+        let stripe = self.locked.stripe(s);
+        save_pre_image(stripe, db, pos);
+        let entry = remove_entry(keyspace, &mut stripe.dbs[db as usize], pos);
+        stripe.touch(db, key);
+        signal_key_removed(self.effects, stripe, db, key, &entry);
         entry
     }
 
@@ -327,7 +327,7 @@ impl<'a, 'k> Data<'a, 'k> {
     pub fn put(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) -> Option<bool> {
         let (mut old_kind, mut is_protected) = (None, false);
         if let Some((s, pos)) = self.find_in(db, key) {
-            let entry = self.locked.shard(s).dbs[db as usize].table.get(pos);
+            let entry = self.locked.stripe(s).dbs[db as usize].table.get(pos);
             (old_kind, is_protected) = (Some(entry.kind()), entry.is_protected());
             let old = self.remove_at(db, s, pos, key);
             self.effects.retire(db, key, old);
@@ -340,7 +340,7 @@ impl<'a, 'k> Data<'a, 'k> {
         if self.effects.journal.is_on() {
             self.effects.journal.push(db, key, OldState::Put);
         }
-        let kind = self.locked.shard(s).dbs[db as usize].table.get(pos).kind();
+        let kind = self.locked.stripe(s).dbs[db as usize].table.get(pos).kind();
         if is_protected {
             self.set_protection(db, key, true);
         }
@@ -364,10 +364,10 @@ impl<'a, 'k> Data<'a, 'k> {
         request::begin_change();
         let h = self.hash(key);
         let keyspace = self.keyspace();
-        let s = keyspace.shard_of(h.slot);
-        let shard = self.locked.shard(s);
-        entry.set_epoch(shard.epoch);
-        let d = &mut shard.dbs[db as usize];
+        let s = keyspace.stripe_of(h.slot);
+        let stripe = self.locked.stripe(s);
+        entry.set_epoch(stripe.epoch);
+        let d = &mut stripe.dbs[db as usize];
         d.note_added(&entry);
         keyspace.note_fields(d, key, None, entry.next_element_expiry());
         let pos = d.table.insert(h.hash, entry, |k| keyspace.table_hash(k));
@@ -376,8 +376,8 @@ impl<'a, 'k> Data<'a, 'k> {
 
     fn announce_new(&mut self, db: u32, key: &[u8]) {
         let h = self.hash(key);
-        let s = self.keyspace().shard_of(h.slot);
-        if self.locked.shard(s).is_awaited(db, key) {
+        let s = self.keyspace().stripe_of(h.slot);
+        if self.locked.stripe(s).is_awaited(db, key) {
             self.effects.ready.push((db, key.into()));
         }
         self.effects.event(db, Event::NEW, key);
@@ -390,9 +390,9 @@ impl<'a, 'k> Data<'a, 'k> {
             return false;
         };
         let db = self.db as usize;
-        let shard = self.locked.shard(s);
-        save_pre_image(shard, self.db, pos);
-        let Db { table, protected, .. } = &mut shard.dbs[db];
+        let stripe = self.locked.stripe(s);
+        save_pre_image(stripe, self.db, pos);
+        let Db { table, protected, .. } = &mut stripe.dbs[db];
         let mut entry = table.get_mut(pos);
         let had = entry.has_expiry();
         (self.effects.journal).note(self.db, key, || OldState::Expiry(entry.expire_at_ms()));
@@ -407,39 +407,39 @@ impl<'a, 'k> Data<'a, 'k> {
     pub fn set_access(&mut self, key: &[u8], clock: u32) {
         if let Some((s, pos)) = self.find(key) {
             let db = self.db as usize;
-            self.locked.shard(s).dbs[db].table.get_mut(pos).set_access(clock);
+            self.locked.stripe(s).dbs[db].table.get_mut(pos).set_access(clock);
         }
     }
 
     /// Records one change to a key: notifies watchers, records the event and marks the command for propagation.
     pub fn changed(&mut self, db: u32, key: &[u8], event: Event) {
         let h = self.hash(key);
-        let s = self.keyspace().shard_of(h.slot);
-        self.changed_in_shard(s, db, key, event);
+        let s = self.keyspace().stripe_of(h.slot);
+        self.changed_in_stripe(s, db, key, event);
     }
 
     #[inline]
-    fn changed_in_shard(&mut self, s: u16, db: u32, key: &[u8], event: Event) {
-        record_change(self.locked.shard(s), self.effects, db, key, event);
+    fn changed_in_stripe(&mut self, s: u16, db: u32, key: &[u8], event: Event) {
+        record_change(self.locked.stripe(s), self.effects, db, key, event);
     }
 
-    /// Removes a key that was chosen for eviction. Its shard must have stayed locked since then. A key that has already
-    /// expired is reported as expired.
+    /// Removes a key that was chosen for eviction. Its stripe must have stayed locked since then. A key that has
+    /// already expired is reported as expired.
     pub fn evict(&mut self, victim: Victim) {
-        let Victim { shard, db, pos } = victim;
-        let entry = self.locked.shard(shard).dbs[db as usize].table.get(pos);
+        let Victim { stripe, db, pos } = victim;
+        let entry = self.locked.stripe(stripe).dbs[db as usize].table.get(pos);
         let why = match entry.expire_at_ms() {
             Some(at) if at <= self.now_ms => RemovalCause::Expired,
             Some(_) | None => RemovalCause::Evicted,
         };
-        self.remove_silently(db, shard, pos, why);
+        self.remove_silently(db, stripe, pos, why);
     }
 
     /// Returns the keys in the slot of `key` that its value links to (ADR 0078).
     pub fn links_in_slot(&mut self, db: u32, key: &[u8]) -> Vec<Box<[u8]>> {
         let (slot, mut links) = (self.hash(key).slot, Vec::new());
         if let Some((s, pos)) = self.locate(db, key)
-            && let ValueRef::Extension(value) = self.locked.shard(s).dbs[db as usize].table.get(pos).value()
+            && let ValueRef::Extension(value) = self.locked.stripe(s).dbs[db as usize].table.get(pos).value()
         {
             value.for_each_link(&mut |link| links.extend((key_slot(link) == slot).then(|| link.into())));
         }
@@ -453,15 +453,16 @@ impl<'a, 'k> Data<'a, 'k> {
 
     /// Removes the expired keys from the table bucket that `hash` maps to.
     ///
-    /// Each call also makes progress on field expiry: it removes expired fields from at most one key in the same shard.
+    /// Each call also makes progress on field expiry: it removes expired fields from at most one key in the same
+    /// stripe.
     pub fn expire_in_bucket(&mut self, hash: KeyHash) {
         /// Maximum number of keys removed per call. The limit is larger than a bucket's capacity, because each removal
         /// can move another key from the overflow list into the bucket.
         const MAX_EXPIRED_KEYS: usize = 16;
-        let s = self.keyspace().shard_of(hash.slot);
+        let s = self.keyspace().stripe_of(hash.slot);
         let (db, now_ms, keyspace) = (self.db, self.now_ms, self.keyspace());
         for _ in 0..MAX_EXPIRED_KEYS {
-            let table = &self.locked.shard(s).dbs[db as usize].table;
+            let table = &self.locked.stripe(s).dbs[db as usize].table;
             let Some(pos) = table.expired_in_bucket(hash.hash, now_ms) else {
                 break;
             };
@@ -470,7 +471,7 @@ impl<'a, 'k> Data<'a, 'k> {
             }
             self.remove_silently(db, s, pos, RemovalCause::Expired);
         }
-        let fields = &self.locked.shard(s).dbs[db as usize].fields;
+        let fields = &self.locked.stripe(s).dbs[db as usize].fields;
         let key: Option<Box<[u8]>> = fields.due(now_ms, 1).next().map(Into::into);
         if let Some(key) = key.filter(|key| !self.keyspace().hidden.has(key)) {
             self.expire_fields_if_due(&key);
@@ -488,31 +489,31 @@ impl Db {
 }
 
 /// Called before an entry is changed or removed. If a snapshot is in progress and has not reached the entry yet, saves
-/// the current value for that snapshot. Also shows it to the shard's observer, and drops its cold copy.
+/// the current value for that snapshot. Also shows it to the stripe's observer, and drops its cold copy.
 #[inline(always)]
-fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
+fn save_pre_image(stripe: &mut Stripe, db: u32, pos: Pos) {
     request::begin_change();
-    if shard.saves_pre_images {
-        save_for_readers(shard, db, pos);
+    if stripe.saves_pre_images {
+        save_for_readers(stripe, db, pos);
     }
 }
 
 #[cold]
-fn save_for_readers(shard: &mut Shard, db: u32, pos: Pos) {
+fn save_for_readers(stripe: &mut Stripe, db: u32, pos: Pos) {
     let Db {
         table,
         cut_db,
         copies,
         ..
-    } = &mut shard.dbs[db as usize];
+    } = &mut stripe.dbs[db as usize];
     let entry = &mut *table.get_mut(pos);
     copies.remove(entry.key());
-    (shard.observer).take_if(|observer| !observer.before_change(db, entry));
-    shard.saves_pre_images = shard.observer.is_some() || shard.snapshot.is_some() || shard.keeps_copies;
-    if let Some(cut) = &shard.snapshot
-        && entry.epoch() != shard.epoch
+    (stripe.observer).take_if(|observer| !observer.before_change(db, entry));
+    stripe.saves_pre_images = stripe.observer.is_some() || stripe.snapshot.is_some() || stripe.keeps_copies;
+    if let Some(cut) = &stripe.snapshot
+        && entry.epoch() != stripe.epoch
     {
-        snapshot::keep(cut, entry, shard.epoch, db, *cut_db);
+        snapshot::keep(cut, entry, stripe.epoch, db, *cut_db);
     }
 }
 
@@ -525,8 +526,8 @@ fn remove_entry(keyspace: &Keyspace, db: &mut Db, pos: Pos) -> Entry {
 }
 
 #[inline(always)]
-fn record_change(shard: &mut Shard, effects: &mut Effects, db: u32, key: &[u8], event: Event) {
-    shard.touch(db, key);
+fn record_change(stripe: &mut Stripe, effects: &mut Effects, db: u32, key: &[u8], event: Event) {
+    stripe.touch(db, key);
     note_touched(effects, db, key);
     effects.dirty += 1;
     effects.event(db, event, key);
@@ -541,8 +542,8 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
 
 /// Wakes the clients blocked on a removed key, if the key held a stream. Clients in XREADGROUP must get an error,
 /// because their consumer group was removed with the stream.
-fn signal_key_removed(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
-    if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
+fn signal_key_removed(effects: &mut Effects, stripe: &Stripe, db: u32, key: &[u8], entry: &Entry) {
+    if entry.kind() == Kind::Stream && stripe.is_awaited(db, key) {
         effects.ready.push((db, key.into()));
     }
 }

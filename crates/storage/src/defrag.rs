@@ -36,7 +36,7 @@ impl DefragCounts {
 #[derive(Debug)]
 pub struct DefragPass {
     relocator: Relocator,
-    shard: usize,
+    stripe: usize,
     db: usize,
     phase: TablePhase,
     /// Keys from the last scanned bucket whose values are not fully defragmented yet.
@@ -61,23 +61,23 @@ impl DefragPass {
     pub fn new() -> Option<Self> {
         Some(Self {
             relocator: Relocator::new()?,
-            shard: 0,
+            stripe: 0,
             db: 0,
             phase: TablePhase::Keys { cursor: 0 },
             large_keys: Vec::new(),
         })
     }
 
-    /// Returns `true` if the pass has visited every shard.
+    /// Returns `true` if the pass has visited every stripe.
     pub fn is_complete(&self, keyspace: &Keyspace) -> bool {
-        self.shard >= keyspace.shard_count()
+        self.stripe >= keyspace.stripe_count()
     }
 
-    /// Locks one shard and defragments it until the shard is done or `should_pause` returns `true`. The work can pause
-    /// inside a value, after examining `max_allocations` allocations of that value. Do not call this after the pass has
-    /// finished.
+    /// Locks one stripe and defragments it until the stripe is done or `should_pause` returns `true`. The work can
+    /// pause inside a value, after examining `max_allocations` allocations of that value. Do not call this after the
+    /// pass has finished.
     ///
-    /// Returns `None` without waiting if the shard is already locked.
+    /// Returns `None` without waiting if the stripe is already locked.
     pub fn advance(
         &mut self,
         keyspace: &Keyspace,
@@ -85,12 +85,12 @@ impl DefragPass {
         should_pause: impl Fn() -> bool,
     ) -> Option<DefragCounts> {
         let mut counts = DefragCounts::default();
-        let shard = self.shard as u16;
-        keyspace.let_waiters_pass(shard);
-        let mut locked = keyspace.try_lock_one(shard)?;
+        let stripe = self.stripe as u16;
+        keyspace.let_waiters_pass(stripe);
+        let mut locked = keyspace.try_lock_one(stripe)?;
         loop {
-            let Some(db) = locked.shard(shard).dbs.get_mut(self.db) else {
-                (self.shard, self.db) = (self.shard + 1, 0);
+            let Some(db) = locked.stripe(stripe).dbs.get_mut(self.db) else {
+                (self.stripe, self.db) = (self.stripe + 1, 0);
                 break;
             };
             match self.large_keys.pop() {

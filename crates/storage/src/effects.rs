@@ -149,7 +149,7 @@ pub enum DatabaseChange {
 pub enum Garbage {
     /// One value.
     Value(Value),
-    /// All keys of one database in one shard, with their size in bytes.
+    /// All keys of one database in one stripe, with their size in bytes.
     Table(KeyTable, usize),
     /// A structure outside the keyspace, such as a search index, with its size in bytes.
     Other(Box<dyn std::any::Any + Send + Sync>, usize),

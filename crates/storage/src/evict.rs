@@ -101,15 +101,15 @@ pub struct EvictionRules {
 /// The place of a key to evict. Pass it to [`crate::data::Data::evict`].
 #[derive(Clone, Copy, Debug)]
 pub struct Victim {
-    pub(crate) shard: u16,
+    pub(crate) stripe: u16,
     pub(crate) db: u32,
     pub(crate) pos: Pos,
 }
 
 impl Victim {
-    /// Returns the key's name. Its shard must have stayed locked.
+    /// Returns the key's name. Its stripe must have stayed locked.
     pub fn key<'l>(&self, locked: &'l Locked<'_>) -> &'l [u8] {
-        let table = &locked.shard_ref(self.shard).dbs[self.db as usize].table;
+        let table = &locked.stripe_ref(self.stripe).dbs[self.db as usize].table;
         table.get(self.pos).key()
     }
 }
@@ -123,7 +123,7 @@ pub enum NoVictim {
     TryLater,
 }
 
-/// One thread's state for choosing keys. Threads share only the hands, which the shard locks protect.
+/// One thread's state for choosing keys. Threads share only the hands, which the stripe locks protect.
 #[derive(Debug, Default)]
 pub struct Evictor {
     census: Census,
@@ -149,21 +149,21 @@ struct Census {
 
 #[derive(Debug)]
 struct WeightedTable {
-    shard: u16,
+    stripe: u16,
     db: u32,
     /// The sum of the weights of this table and all before it.
     weight_end: usize,
 }
 
-/// What to do about a shard that a slow command has locked.
+/// What to do about a stripe that a slow command has locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SlowShards {
+enum SlowStripes {
     Skip,
     Wait,
 }
 
 impl Evictor {
-    /// Returns the next key to evict, with its shard locked. The caller must not hold any lock.
+    /// Returns the next key to evict, with its stripe locked. The caller must not hold any lock.
     ///
     /// # Errors
     /// See [`NoVictim`].
@@ -180,11 +180,11 @@ impl Evictor {
             self.candidates.clear();
             self.census.keys_left = 0;
         }
-        if let Some(chosen) = self.next_candidate(keyspace, rules, SlowShards::Skip) {
+        if let Some(chosen) = self.next_candidate(keyspace, rules, SlowStripes::Skip) {
             return Ok(chosen);
         }
-        for slow in [SlowShards::Skip, SlowShards::Wait] {
-            if self.census.keys_left == 0 || slow == SlowShards::Wait {
+        for slow in [SlowStripes::Skip, SlowStripes::Wait] {
+            if self.census.keys_left == 0 || slow == SlowStripes::Wait {
                 let is_complete = self.census.take(keyspace, rules, slow);
                 if is_complete && self.census.tables.is_empty() {
                     return Err(NoVictim::NoKeys);
@@ -204,13 +204,13 @@ impl Evictor {
         &mut self,
         keyspace: &'k Keyspace,
         rules: EvictionRules,
-        slow: SlowShards,
+        slow: SlowStripes,
     ) -> Option<(Locked<'k>, Victim)> {
         while let Some((score, victim)) = self.candidates.pop() {
-            let Some(locked) = slow.lock(keyspace, victim.shard) else {
+            let Some(locked) = slow.lock(keyspace, victim.stripe) else {
                 continue;
             };
-            let table = &locked.shard_ref(victim.shard).dbs[victim.db as usize].table;
+            let table = &locked.stripe_ref(victim.stripe).dbs[victim.db as usize].table;
             let is_still_due = |entry: &Entry| {
                 (entry.has_expiry() || !rules.policy.volatile_only())
                     && !entry.is_protected()
@@ -225,18 +225,24 @@ impl Evictor {
     }
 
     /// Sweeps about [`ROUND_KEYS`] keys, and keeps the worst as candidates.
-    fn run_round(&mut self, keyspace: &Keyspace, rules: EvictionRules, slow: SlowShards, rng: &mut impl Rng) {
+    fn run_round(
+        &mut self,
+        keyspace: &Keyspace,
+        rules: EvictionRules,
+        slow: SlowStripes,
+        rng: &mut impl Rng,
+    ) {
         let samples = rules.samples();
         // A visit that finds nothing counts as one key, so that the round ends even if the tables have been emptied.
         let (mut keys, mut buckets) = (0, 0);
         while keys < ROUND_KEYS && (buckets < ROUND_BUCKETS || self.candidates.len() < samples) {
             self.turn = self.turn.wrapping_add(GOLDEN_STEP);
-            let Some(&WeightedTable { shard, db, .. }) = self.census.table_at(self.turn) else {
+            let Some(&WeightedTable { stripe, db, .. }) = self.census.table_at(self.turn) else {
                 return;
             };
             self.positions.clear();
-            if let Some(mut locked) = slow.lock(keyspace, shard) {
-                let d = &mut locked.shard(shard).dbs[db as usize];
+            if let Some(mut locked) = slow.lock(keyspace, stripe) {
+                let d = &mut locked.stripe(stripe).dbs[db as usize];
                 let (hand, count) = (d.eviction_hand as usize, self.census.visit_buckets);
                 let selection = match rules.policy.volatile_only() {
                     true => Selection::Volatile,
@@ -260,7 +266,7 @@ impl Evictor {
                     if !(keyspace.hidden.has(entry.key()) || (rules.spares_disk && entry.is_on_disk())) {
                         entry.set_usage(entry.usage().aged());
                         let score = rules.score(entry).unwrap_or_else(|| rng.random());
-                        self.candidates.push((score, Victim { shard, db, pos }));
+                        self.candidates.push((score, Victim { stripe, db, pos }));
                     }
                 }
             }
@@ -326,16 +332,16 @@ impl EvictionRules {
 }
 
 impl Census {
-    /// Lists the tables, locking one shard at a time. Returns `false` if a shard was skipped.
-    fn take(&mut self, keyspace: &Keyspace, rules: EvictionRules, slow: SlowShards) -> bool {
+    /// Lists the tables, locking one stripe at a time. Returns `false` if a stripe was skipped.
+    fn take(&mut self, keyspace: &Keyspace, rules: EvictionRules, slow: SlowStripes) -> bool {
         let (mut keys, mut buckets, mut is_complete) = (0, 0, true);
         self.tables.clear();
-        for shard in 0..keyspace.shard_count() as u16 {
-            let Some(locked) = slow.lock(keyspace, shard) else {
+        for stripe in 0..keyspace.stripe_count() as u16 {
+            let Some(locked) = slow.lock(keyspace, stripe) else {
                 is_complete = false;
                 continue;
             };
-            for (db, d) in (0..).zip(locked.shard_ref(shard).dbs.iter()) {
+            for (db, d) in (0..).zip(locked.stripe_ref(stripe).dbs.iter()) {
                 let eligible = match rules.policy.volatile_only() {
                     true => d.table.volatile_len() - d.protected.volatile as usize,
                     false => d.table.len() - d.protected.all as usize,
@@ -343,7 +349,7 @@ impl Census {
                 if eligible > 0 {
                     let weight_end = d.table.bucket_count();
                     self.tables.push(WeightedTable {
-                        shard,
+                        stripe,
                         db,
                         weight_end,
                     });
@@ -353,7 +359,7 @@ impl Census {
             }
         }
         // Keep each database's tables together, so that every round takes its share from each database.
-        self.tables.sort_unstable_by_key(|table| (table.db, table.shard));
+        self.tables.sort_unstable_by_key(|table| (table.db, table.stripe));
         self.visit_buckets = (VISIT_KEYS * buckets).div_ceil(keys.max(1));
         // A visit turns the hand of a small table only once, so all such tables need equally many visits.
         let mut total = 0;
@@ -374,11 +380,11 @@ impl Census {
     }
 }
 
-impl SlowShards {
+impl SlowStripes {
     #[inline]
-    fn lock(self, keyspace: &Keyspace, shard: u16) -> Option<Locked<'_>> {
-        keyspace.try_lock_one(shard).or_else(|| {
-            (self == Self::Wait || keyspace.narrowing(shard).is_none()).then(|| keyspace.lock_one(shard))
+    fn lock(self, keyspace: &Keyspace, stripe: u16) -> Option<Locked<'_>> {
+        keyspace.try_lock_one(stripe).or_else(|| {
+            (self == Self::Wait || keyspace.narrowing(stripe).is_none()).then(|| keyspace.lock_one(stripe))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! An index of the hashes and sets that have expiring elements, ordered by their earliest expiry. Each shard has one
+//! An index of the hashes and sets that have expiring elements, ordered by their earliest expiry. Each stripe has one
 //! index per database. The index avoids having to search for expired elements, and costs nothing while it is empty.
 //!
 //! The mutating methods of [`crate::data`] keep the index up to date. Every such key is listed exactly once.

@@ -1,8 +1,8 @@
-//! The shared keyspace. Each hash slot belongs to a shard, and each shard has a lock that protects its part of every
-//! database. Any thread may lock and operate on any shards.
+//! The shared keyspace. Each hash slot belongs to a stripe, and each stripe has a lock that protects its part of every
+//! database. Any thread may lock and operate on any stripes.
 //!
-//! Lock order: [`Keyspace::lock`] acquires all required shards in one call, in ascending order. A thread that holds
-//! shard locks never requests more, so threads cannot deadlock. A lock is never held across an await, because
+//! Lock order: [`Keyspace::lock`] acquires all required stripes in one call, in ascending order. A thread that holds
+//! stripe locks never requests more, so threads cannot deadlock. A lock is never held across an await, because
 //! [`Locked`] is not `Send`.
 //!
 //! Must not know: commands, time, effects.
@@ -13,7 +13,7 @@ mod exchange;
 mod hashed;
 mod hidden;
 mod locks;
-mod shard;
+mod stripe;
 mod versions;
 mod waiting;
 
@@ -29,9 +29,9 @@ pub use hidden::Hidden;
 use holdfast_base_memory::data::DataBytes;
 use holdfast_base_notify::Notifier;
 use locks::Remainder;
-pub use locks::{Locked, ShardSet};
+pub use locks::{Locked, StripeSet};
 use parking_lot::Mutex;
-pub use shard::{Db, PreImageObserver, Shard, WatchFlag};
+pub use stripe::{Db, PreImageObserver, Stripe, WatchFlag};
 pub use versions::next_version;
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
@@ -45,7 +45,7 @@ use crate::slot;
 use crate::snapshot::SnapshotCut;
 use crate::value::ValueRef;
 
-/// Minimum and maximum number of keys in a group. [`Keyspace::prefetch_keys`] locks the shards of one group at a time.
+/// Minimum and maximum number of keys in a group. [`Keyspace::prefetch_keys`] locks the stripes of one group at a time.
 const MIN_PREFETCH_GROUP: usize = 4;
 const MAX_PREFETCH_GROUP: usize = 16;
 
@@ -66,21 +66,21 @@ struct Padded<T>(T);
 /// All data of the process.
 #[derive(Debug)]
 pub struct Keyspace {
-    shards: Box<[Padded<Mutex<Shard>>]>,
-    /// One entry per shard. While a slow command has the shard locked, the entry gives other clients access to the keys
-    /// that the command does not need. See [`Locked::narrow`].
+    stripes: Box<[Padded<Mutex<Stripe>>]>,
+    /// One entry per stripe. While a slow command has the stripe locked, the entry gives other clients access to the
+    /// keys that the command does not need. See [`Locked::narrow`].
     remainders: Box<[Remainder]>,
-    /// One entry per shard.
+    /// One entry per stripe.
     parked: Box<[ParkedThreads]>,
     hasher: foldhash::fast::SeedableRandomState,
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
     contended: Padded<AtomicU64>,
-    /// Number of threads that have been waiting for a shard lock for more than a millisecond.
+    /// Number of threads that have been waiting for a stripe lock for more than a millisecond.
     stalled_threads: AtomicU64,
     /// Notified when a narrowed lock ends, and when [`Keyspace::is_congested`] becomes false.
     pub slow_commands: Arc<Notifier>,
-    /// Number of hashes and sets with expiring elements, across all shards.
+    /// Number of hashes and sets with expiring elements, across all stripes.
     timed_keys: AtomicIsize,
     /// See [`Keyspace::may_have_cold_values`].
     allows_cold_values: AtomicBool,
@@ -90,8 +90,8 @@ pub struct Keyspace {
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// The empty shards count as data, so that a very low `maxmemory` is exceeded without keys too.
-    _shard_bytes: DataBytes,
+    /// The empty stripes count as data, so that a very low `maxmemory` is exceeded without keys too.
+    _stripe_bytes: DataBytes,
 }
 
 /// Prefetches the first two cache lines of `value`.
@@ -104,11 +104,11 @@ fn prefetch_start<T>(value: &T) {
 
 impl Locked<'_> {
     /// Returns the newer features that the data uses, such as expiring hash fields. Older RDB versions cannot store
-    /// these features. All shards must be locked.
+    /// these features. All stripes must be locked.
     pub fn features(&mut self) -> DataFeatures {
         let mut features = DataFeatures::NONE;
-        for (_, shard) in self.each() {
-            for db in shard.dbs.iter().filter(|db| !db.table.is_empty()) {
+        for (_, stripe) in self.each() {
+            for db in stripe.dbs.iter().filter(|db| !db.table.is_empty()) {
                 features = db.fields.add_to(db.features.add_to(features));
             }
         }
@@ -117,21 +117,21 @@ impl Locked<'_> {
 }
 
 impl Keyspace {
-    /// Number of shards per server. It is large enough that sixteen threads rarely contend for a lock, and small enough
-    /// that locking all shards takes only microseconds.
-    pub const SHARDS: usize = 512;
+    /// Number of stripes per server. It is large enough that sixteen threads rarely contend for a lock, and small
+    /// enough that locking all stripes takes only microseconds.
+    pub const STRIPES: usize = 512;
 
     /// Creates an empty keyspace.
     ///
     /// # Panics
-    /// Panics if `shards` is not a power of two from 1 to 16384.
-    pub fn new(databases: u32, shards: usize) -> Self {
-        assert!(shards.is_power_of_two() && shards <= slot::SLOTS as usize);
-        let shard = || Padded(Mutex::new(Shard::new(databases)));
+    /// Panics if `stripes` is not a power of two from 1 to 16384.
+    pub fn new(databases: u32, stripes: usize) -> Self {
+        assert!(stripes.is_power_of_two() && stripes <= slot::SLOTS as usize);
+        let stripe = || Padded(Mutex::new(Stripe::new(databases)));
         Self {
-            shards: (0..shards).map(|_| shard()).collect(),
-            remainders: (0..shards).map(|_| Remainder::default()).collect(),
-            parked: (0..shards).map(|_| ParkedThreads::default()).collect(),
+            stripes: (0..stripes).map(|_| stripe()).collect(),
+            remainders: (0..stripes).map(|_| Remainder::default()).collect(),
+            parked: (0..stripes).map(|_| ParkedThreads::default()).collect(),
             hasher: foldhash::fast::SeedableRandomState::random(),
             databases,
             contended: Padded::default(),
@@ -142,16 +142,16 @@ impl Keyspace {
             cold_store: OnceLock::new(),
             hidden: Hidden::default(),
             cut: Mutex::new(Weak::new()),
-            _shard_bytes: DataBytes::new(shards * size_of::<Shard>()),
+            _stripe_bytes: DataBytes::new(stripes * size_of::<Stripe>()),
         }
     }
 
     /// Creates an empty keyspace whose tables have the same order in every run.
     #[cfg(test)]
-    pub(crate) fn with_fixed_hashes(databases: u32, shards: usize) -> Self {
+    pub(crate) fn with_fixed_hashes(databases: u32, stripes: usize) -> Self {
         Self {
             hasher: foldhash::fast::SeedableRandomState::fixed(),
-            ..Self::new(databases, shards)
+            ..Self::new(databases, stripes)
         }
     }
 
@@ -169,16 +169,17 @@ impl Keyspace {
         self.databases
     }
 
-    /// Returns the number of shards.
-    pub fn shard_count(&self) -> usize {
-        self.shards.len()
+    /// Returns the number of stripes.
+    pub fn stripe_count(&self) -> usize {
+        self.stripes.len()
     }
 
-    /// Returns `true` if all databases are empty. Locks each shard in turn, so the caller must not hold any shard lock.
+    /// Returns `true` if all databases are empty. Locks each stripe in turn, so the caller must not hold any stripe
+    /// lock.
     pub fn is_empty(&self) -> bool {
-        (0..self.shard_count() as u16).all(|shard| {
-            let locked = self.lock_one(shard);
-            locked.shard_ref(shard).dbs.iter().all(|db| db.table.is_empty())
+        (0..self.stripe_count() as u16).all(|stripe| {
+            let locked = self.lock_one(stripe);
+            locked.stripe_ref(stripe).dbs.iter().all(|db| db.table.is_empty())
         })
     }
 
@@ -187,7 +188,7 @@ impl Keyspace {
         self.contended.0.load(Ordering::Relaxed)
     }
 
-    /// Returns `false` if no value has ever been cold. The answer holds for the shards that the caller has locked.
+    /// Returns `false` if no value has ever been cold. The answer holds for the stripes that the caller has locked.
     #[inline(always)]
     pub fn may_have_cold_values(&self) -> bool {
         self.allows_cold_values.load(Ordering::Relaxed)
@@ -221,8 +222,8 @@ impl Keyspace {
         }
     }
 
-    /// Replaces the keys in one shard's part of a database with those of `new`, and returns the old ones. The position of
-    /// a running snapshot stays.
+    /// Replaces the keys in one stripe's part of a database with those of `new`, and returns the old ones. The position
+    /// of a running snapshot stays.
     pub(crate) fn replace_keys(&self, db: &mut Db, mut new: Db) -> Db {
         let more = new.fields.len() as isize - db.fields.len() as isize;
         self.timed_keys.fetch_add(more, Ordering::Relaxed);
@@ -247,20 +248,20 @@ impl Keyspace {
         h.finish()
     }
 
-    /// Returns the shard of a slot.
+    /// Returns the stripe of a slot.
     #[inline]
-    pub fn shard_of(&self, slot: u16) -> u16 {
-        slot & (self.shards.len() - 1) as u16
+    pub fn stripe_of(&self, slot: u16) -> u16 {
+        slot & (self.stripes.len() - 1) as u16
     }
 
-    /// Prefetches the entries of keys that will be looked up soon. Skips shards that another thread has locked.
+    /// Prefetches the entries of keys that will be looked up soon. Skips stripes that another thread has locked.
     ///
     /// Looking up a key follows three pointers, and each can cause a cache miss. This function follows the first pointer
     /// for a whole group of keys, then the second, and so on. The CPU can then wait for several cache misses at once.
-    /// The group's shards stay locked throughout, because taking a lock between the steps would stall the CPU. The
+    /// The group's stripes stay locked throughout, because taking a lock between the steps would stall the CPU. The
     /// larger `threads` is, the smaller the groups are, to limit lock contention.
     pub fn prefetch_keys(&self, db: u32, keys: &[HashedKey<'_>], threads: usize) {
-        let lock_of = |key: &HashedKey<'_>| &self.shards[usize::from(self.shard_of(key.hash.slot))].0;
+        let lock_of = |key: &HashedKey<'_>| &self.stripes[usize::from(self.stripe_of(key.hash.slot))].0;
         for key in keys {
             prefetch_start(lock_of(key));
         }
@@ -272,7 +273,7 @@ impl Keyspace {
             }
             let mut tables: [Option<&KeyTable>; MAX_PREFETCH_GROUP] = [None; MAX_PREFETCH_GROUP];
             for ((table, guard), key) in tables.iter_mut().zip(&guards).zip(group) {
-                // Locking fails if this thread has already locked the shard for an earlier key. In that case, use the
+                // Locking fails if this thread has already locked the stripe for an earlier key. In that case, use the
                 // earlier key's guard.
                 let earlier = || {
                     let first = group
@@ -280,8 +281,8 @@ impl Keyspace {
                         .position(|other| std::ptr::eq(lock_of(other), lock_of(key)));
                     guards[first?].as_ref()
                 };
-                if let Some(shard) = guard.as_ref().or_else(earlier) {
-                    let db = &shard.dbs[db as usize];
+                if let Some(stripe) = guard.as_ref().or_else(earlier) {
+                    let db = &stripe.dbs[db as usize];
                     prefetch_start(db);
                     *table = Some(&db.table);
                 }
@@ -299,7 +300,7 @@ impl Keyspace {
         }
     }
 
-    /// Prefetches the elements of one collection that the next commands will look up. Does nothing if the shard is
+    /// Prefetches the elements of one collection that the next commands will look up. Does nothing if the stripe is
     /// locked.
     pub fn prefetch_elements<'e>(
         &self,
@@ -308,10 +309,10 @@ impl Keyspace {
         elements: impl Iterator<Item = &'e [u8]> + Clone,
     ) {
         let HashedKey { key, hash } = key;
-        let Some(shard) = self.shards[self.shard_of(hash.slot) as usize].0.try_lock() else {
+        let Some(stripe) = self.stripes[self.stripe_of(hash.slot) as usize].0.try_lock() else {
             return;
         };
-        let table = &shard.dbs[db as usize].table;
+        let table = &stripe.dbs[db as usize].table;
         let Some((_, entry)) = table.find_entry(hash.hash, key) else {
             return;
         };

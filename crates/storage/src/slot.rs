@@ -1,4 +1,4 @@
-//! The hash slot of a key: CRC16 of the key or its hash tag, modulo 16384. Knows nothing of shards, nodes or slot
+//! The hash slot of a key: CRC16 of the key or its hash tag, modulo 16384. Knows nothing of stripes, nodes or slot
 //! ownership.
 //!
 //! Source: the Redis Cluster specification, "Key distribution model" and "Hash tags". The CRC is CRC-16/XMODEM:

@@ -2,8 +2,8 @@
 //! Before a writer changes data that the scan has not reached, it saves the old value, called the pre-image.
 //!
 //! ```text
-//! begin (all shards locked): each shard gets a new epoch and a handle to the snapshot's shared state
-//! scan  (one shard locked per short slice): entries with an older epoch go to the sink and get the new epoch
+//! begin (all stripes locked): each stripe gets a new epoch and a handle to the snapshot's shared state
+//! scan  (one stripe locked per short slice): entries with an older epoch go to the sink and get the new epoch
 //! write (a mutating method in `data`): an entry with an older epoch has its pre-image saved and gets the new epoch
 //! ```
 //!
@@ -38,10 +38,10 @@ pub use walker::Walker;
 
 use crate::cold::{ColdRef, Part, PartCursor};
 use crate::encoding::entry::Entry;
-use crate::keyspace::Shard;
+use crate::keyspace::Stripe;
 use crate::value::{Kind, ValueRef};
 
-/// The receiver of a snapshot's data. It is called with a shard locked, so it may only write to memory.
+/// The receiver of a snapshot's data. It is called with a stripe locked, so it may only write to memory.
 pub trait SnapshotSink {
     /// Returns `false` if the sink would ignore this key, so that its value need not be loaded.
     fn wants(&self, _key: &[u8]) -> bool {
@@ -76,7 +76,7 @@ pub enum WalkProgress {
     Done,
 }
 
-/// Writes the current keys of locked shards, without taking a snapshot.
+/// Writes the current keys of locked stripes, without taking a snapshot.
 #[derive(Debug, Default)]
 pub struct LockedWriter {
     /// The long values that are not written yet.
@@ -85,17 +85,17 @@ pub struct LockedWriter {
 }
 
 impl LockedWriter {
-    /// Writes the keys of one database in a shard, except for those that [`Self::write_part`] writes.
+    /// Writes the keys of one database in a stripe, except for those that [`Self::write_part`] writes.
     ///
     /// # Errors
     /// Returns an error if a cold value cannot be loaded.
     pub fn write_keys(
         &mut self,
-        shard: &Shard,
+        stripe: &Stripe,
         db: u32,
         sink: &mut impl SnapshotSink,
     ) -> Result<(), SnapshotError> {
-        for entry in shard.dbs[db as usize].table.iter() {
+        for entry in stripe.dbs[db as usize].table.iter() {
             match entry.value().has_cold_nodes() {
                 true => self.long.push(Image::new(entry, db, entry.value().duplicate())),
                 false => entry.with_loaded(|entry| sink.value(&meta_of(entry, db), entry.value()))?,

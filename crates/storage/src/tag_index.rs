@@ -1,5 +1,5 @@
-//! Finds the keys whose values have a tag, such as the time series with one label (ADR 0078). Each shard has one index
-//! per database, so the shard's lock protects it.
+//! Finds the keys whose values have a tag, such as the time series with one label (ADR 0078). Each stripe has one index
+//! per database, so the stripe's lock protects it.
 //!
 //! Must not know: what a tag stands for.
 

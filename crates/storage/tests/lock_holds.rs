@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::{Class, Effects, Event};
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress, Walker};
 use holdfast_storage::types::hash::{Hash, HashLimits};
 use holdfast_storage::types::list::{List, ListLimits};
@@ -100,7 +100,7 @@ fn now() -> Duration {
 
 fn with_data<R>(keyspace: &Keyspace, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> (R, Duration) {
     let (mut effects, mut rng) = (Effects::default(), SmallRng::seed_from_u64(1));
-    let mut locked = keyspace.lock(&ShardSet::All);
+    let mut locked = keyspace.lock(&StripeSet::All);
     let began = now();
     let result = f(&mut Data::new(&mut locked, 0, 1_000, &mut effects, &mut rng));
     (result, now() - began)
@@ -244,7 +244,8 @@ fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
     let keyspace = Keyspace::new(1, 4);
     let (count, bytes) = sizes(kind, count);
     with_data(&keyspace, |d| d.put(0, KEY, build(kind, count, bytes), None));
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
+    let mut walker =
+        Walker::begin(&mut keyspace.lock(&StripeSet::All)).expect("no other snapshot is running");
     let (mut sum, mut steps, mut changes) = (Sum::default(), Times::new(), Times::new());
     let mut at = 7;
     loop {

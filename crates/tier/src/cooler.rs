@@ -199,7 +199,7 @@ impl Cooler {
                 0
             };
             if turn.has_skipped {
-                return turn.moved > 0; // the skipped shard may hold most of the values
+                return turn.moved > 0; // the skipped stripe may hold most of the values
             }
             self.pinned_bytes = used_bytes.saturating_sub(turn.coolable_bytes);
             let was_exhausted = self.is_exhausted;

@@ -19,7 +19,7 @@ pub struct TierCounters {
     pub read_bytes: AtomicU64,
     /// Time from the start to the end of those reads, in µs.
     pub read_us: AtomicU64,
-    /// Reads for which a thread had to wait, usually with a shard locked.
+    /// Reads for which a thread had to wait, usually with a stripe locked.
     pub blocking_reads: AtomicU64,
     /// Reads that failed or found damage.
     pub read_errors: AtomicU64,

@@ -12,7 +12,7 @@ use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::cold::{ColdError, ColdValue, CoolingRule, Hand};
 use holdfast_storage::data::{Data, Expiry, WarmError};
 use holdfast_storage::effects::{Effects, Event};
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use holdfast_storage::value::ValueRef;
 use nix::libc::{EIO, ENOSPC};
 use parking_lot::{Mutex, RwLock};
@@ -163,7 +163,7 @@ impl Fixture {
     fn with_data<R>(&self, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
         let (mut effects, mut rng) = (Effects::default(), SmallRng::seed_from_u64(1));
         f(&mut Data::new(
-            &mut self.keyspace.lock(&ShardSet::All),
+            &mut self.keyspace.lock(&StripeSet::All),
             0,
             1,
             &mut effects,
@@ -206,7 +206,7 @@ impl Fixture {
     fn cool_all(&self, keys: usize) {
         for key in (0..keys).map(key) {
             let cool = |value: ValueRef<'_>| self.tier.cool(&key, value, usize::MAX);
-            self.keyspace.lock(&ShardSet::All).cool(0, &key, cool);
+            self.keyspace.lock(&StripeSet::All).cool(0, &key, cool);
         }
     }
 }

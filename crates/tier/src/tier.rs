@@ -20,7 +20,7 @@ use crate::files::SegmentFiles;
 use crate::stats::{DiskStatus, TierCounters, TierUsage, add};
 use crate::writer::{Disk, Purpose, Writer};
 
-/// Larger values are not packed, because a command unpacks them with their shard locked.
+/// Larger values are not packed, because a command unpacks them with their stripe locked.
 pub(crate) const MAX_PACKED_BYTES: usize = 1 << 20;
 /// The bytes that a packed value takes in its entry besides its body.
 const PACKED_OVERHEAD_BYTES: usize = 11;
@@ -44,7 +44,7 @@ pub struct Tier {
     /// The counts of events.
     pub counters: Arc<TierCounters>,
     pub(crate) disk: OnceLock<Arc<Disk>>,
-    /// Held during writes to disk. A thread that holds it must not lock a shard.
+    /// Held during writes to disk. A thread that holds it must not lock a stripe.
     pub(crate) output: Mutex<Output>,
     /// The groups of packed values, one per dictionary.
     packed: Mutex<Vec<Weak<ColdGroup>>>,

@@ -19,7 +19,7 @@ use holdfast_resp::{OwnedFrame, Proto, Reply, RespValue, decode_value};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::digest::{DigestType, ValueDigest};
 use holdfast_storage::effects::Effects;
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::types::extension::{Extension, ExtensionValue};
 use rand::SeedableRng;
@@ -84,13 +84,13 @@ fn execute(keyspace: &Keyspace, command: &OwnedFrame, now_ms: Option<i64>) -> (R
             // The engine locks linked keys only if the command declares that it uses them, and never for a replay.
             let mut keys = KeyRefs::new();
             let _malformed = find_keys(command.spec, &frame, &mut keys);
-            let shards = keys
+            let stripes = keys
                 .iter()
-                .map(|key| keyspace.shard_of(key_slot(args.get(key.index as usize))));
+                .map(|key| keyspace.stripe_of(key_slot(args.get(key.index as usize))));
             let mut locked = keyspace.lock(
                 &match now_ms.is_some() && command.spec.links.applies(frame.iter()) {
-                    true => ShardSet::All,
-                    false => ShardSet::of(shards),
+                    true => StripeSet::All,
+                    false => StripeSet::of(stripes),
                 },
             );
             let rng = &mut SmallRng::seed_from_u64(1);
@@ -133,7 +133,7 @@ fn query(keyspace: &Keyspace, args: Args<'_>, reply: &mut Reply) -> Result<(), C
     let scope = ScanScope {
         keyspace,
         locked: None,
-        lock: &|shards| Ok(keyspace.lock(shards)),
+        lock: &|stripes| Ok(keyspace.lock(stripes)),
         db: 0,
         now_ms: 0,
         excludes: &|_| false,
@@ -160,7 +160,7 @@ fn split_commands(mut bytes: &[u8]) -> Vec<OwnedFrame> {
 }
 
 fn series(keyspace: &Keyspace, key: &str) -> Option<TimeSeries> {
-    find_series(&keyspace.lock(&ShardSet::All), 0, key.as_bytes(), 0).cloned()
+    find_series(&keyspace.lock(&StripeSet::All), 0, key.as_bytes(), 0).cloned()
 }
 
 fn encode(series: TimeSeries) -> Vec<u8> {

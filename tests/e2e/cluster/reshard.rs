@@ -272,7 +272,7 @@ fn valkey_cli_reshards_and_rebalances_with_atomic_migration_needs_oracles() -> R
 fn flushslot_is_replicated_and_a_detached_replica_is_empty() -> Result<()> {
     let nodes = start()?;
     let (mut primary, mut replica) = (nodes[SOURCE].connect()?, nodes[REPLICA].connect()?);
-    // Both slots are in the same keyspace shard.
+    // Both slots are in the same stripe.
     for slot in [1, 513] {
         ok(&mut primary, &format!("SET {} 1", key(slot, "")))?;
     }

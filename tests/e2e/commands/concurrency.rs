@@ -1,6 +1,6 @@
 //! Checks that commands and transactions are atomic, using eight client threads against a server with four workers.
 //!
-//! Keys are in different shards unless a test says otherwise. Commands list their keys in varying order. A lock
+//! Keys are in different stripes unless a test says otherwise. Commands list their keys in varying order. A lock
 //! ordering bug would therefore cause a deadlock, which shows up as a missing reply.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -552,12 +552,12 @@ fn a_slow_script_delays_only_the_clients_of_its_keys() -> Result<()> {
     for client in &mut waiting {
         client.send_raw(b"INCR {a}slow\r\nECHO second\r\n")?;
     }
-    // These commands visit every shard, so they wait too. They must not occupy all threads.
+    // These commands visit every stripe, so they wait too. They must not occupy all threads.
     let mut visiting = (0..24).map(|_| server.connect()).collect::<Result<Vec<_>>>()?;
     for (client, command) in visiting.iter_mut().zip(["INFO", "DBSIZE"].iter().cycle()) {
         client.send(&[command])?;
     }
-    // The hash tag puts these keys in the same keyspace shard as the script's key.
+    // The hash tag puts these keys in the same stripe as the script's key.
     for count in 1..=100 {
         assert_eq!(integer(other.command("INCR {a}other")?)?, count);
     }
@@ -586,7 +586,7 @@ fn a_slow_script_delays_only_the_clients_of_its_keys() -> Result<()> {
 }
 
 #[test]
-fn slow_commands_stay_atomic_during_snapshots_and_writes_to_their_shard() -> Result<()> {
+fn slow_commands_stay_atomic_during_snapshots_and_writes_to_their_stripe() -> Result<()> {
     const SLOW_COMMANDS: [&str; 3] = [
         "SUNIONSTORE {a}union {a}set {b}set",
         "SORT {b}set STORE {a}sorted",

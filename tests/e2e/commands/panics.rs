@@ -31,7 +31,7 @@ fn panic_without_data_change_closes_only_the_connection_needs_debug() -> Result<
         let armed = victim.command(&format!("DEBUG PANIC {phase}"));
         ensure!(armed.is_err(), "{phase}: it was answered");
         is_reported(&server, "Thread: worker-")?;
-        // Checks that the panic left no shard locked, and that the worker thread still serves other clients.
+        // Checks that the panic left no stripe locked, and that the worker thread still serves other clients.
         assert_eq!(other.command("GET k")?.text(), Some("v"), "{phase}");
         assert_eq!(
             connect(&server)?.command("SET l v")?.text(),

@@ -1,4 +1,4 @@
-//! A keyspace whose values are counters. It has the fields and methods that the real shard locks use.
+//! A keyspace whose values are counters. It has the fields and methods that the real stripe locks use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
@@ -7,10 +7,10 @@ use super::locks::Remainder;
 use crate::stand_ins::contention::ParkedThreads;
 use crate::{Mutex, Notifier};
 
-/// Two shards. A key's first byte selects its shard.
+/// Two stripes. A key's first byte selects its stripe.
 #[derive(Debug, Default)]
 pub struct Keyspace {
-    pub(super) shards: [(Mutex<Shard>,); 2],
+    pub(super) stripes: [(Mutex<Stripe>,); 2],
     pub(super) remainders: [Remainder; 2],
     pub(super) parked: [ParkedThreads; 2],
     pub(super) contended: (AtomicU64,),
@@ -19,9 +19,9 @@ pub struct Keyspace {
     pub slow_commands: Notifier,
 }
 
-/// The keys of one shard, or of one part of a narrowed shard.
+/// The keys of one stripe, or of one part of a narrowed stripe.
 #[derive(Debug, Default)]
-pub struct Shard {
+pub struct Stripe {
     /// The value of each key.
     pub counters: BTreeMap<Box<[u8]>, u32>,
     pub(super) reserved: BTreeSet<Box<[u8]>>,
@@ -41,12 +41,12 @@ impl Keyspace {
         0
     }
 
-    pub(super) fn shard_of(&self, slot: u16) -> u16 {
+    pub(super) fn stripe_of(&self, slot: u16) -> u16 {
         slot % 2
     }
 }
 
-impl Shard {
+impl Stripe {
     pub(super) fn split_off(&mut self, keys: BTreeSet<Box<[u8]>>, _: impl Fn(&[u8]) -> u64) -> Self {
         let counters = keys.iter().filter_map(|key| self.counters.remove_entry(key));
         let part = Self {

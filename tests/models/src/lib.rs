@@ -38,7 +38,7 @@ mod replication_log {
     pub mod log;
 }
 
-/// The real shard locks, on a keyspace of counters.
+/// The real stripe locks, on a keyspace of counters.
 #[path = "../../../crates/storage/src/keyspace"]
 pub mod keyspace {
     #[path = "../../../../tests/models/src/keyspace.rs"]
@@ -47,8 +47,8 @@ pub mod keyspace {
 
     use crate::stand_ins::contention;
 
-    pub use counters::{Keyspace, Shard};
-    pub use locks::{Locked, ShardSet};
+    pub use counters::{Keyspace, Stripe};
+    pub use locks::{Locked, StripeSet};
 }
 
 pub use base_threads::{event_loop, pool};

@@ -41,7 +41,7 @@ pub fn add(page: &mut MetricsPage, engine: &Engine) {
 fn add_waits(page: &mut MetricsPage, engine: &Engine) {
     page.counter(
         "holdfast_lock_waits_total",
-        "Attempts to lock a shard that another thread held.",
+        "Attempts to lock a stripe that another thread held.",
         engine.keyspace.contended() as f64,
     );
     page.counter("holdfast_lock_wait_seconds_total", "Time that data commands outside scripts and transactions blocked a thread while waiting for their keys.", engine.totals().lock_wait_nanos as f64 / 1e9);

@@ -15,7 +15,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::memory::Share;
 use holdfast_replication::Replication;
 use holdfast_replication_log::LogReader;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use super::chain::LogBase;
 use super::segment::{Definitions, Mark, Segment, SegmentHeader, SegmentName, shard_number};
@@ -69,7 +69,7 @@ struct Situation {
     versions: (u64, u64),
 }
 
-/// Returns the position of a snapshot that starts now, at `offset`. All shards must be locked.
+/// Returns the position of a snapshot that starts now, at `offset`. All stripes must be locked.
 pub fn base_position(replication: &Replication, offset: u64, db: Option<u32>) -> LogBase {
     let engine = &replication.engine;
     LogBase {
@@ -187,12 +187,12 @@ impl Recorder {
         let view = routing.map(|routing| routing.view());
         let mut slots = view.as_deref().map_or_else(SlotSet::all, whole_slots).ranges();
         let is_replica = engine.role.is_replica();
-        let locked = (slots.is_empty() && !is_replica).then(|| engine.keyspace.lock(&ShardSet::All));
+        let locked = (slots.is_empty() && !is_replica).then(|| engine.keyspace.lock(&StripeSet::All));
         let (mut locked, history) = (locked, replication.persistence.history.lock());
         let is_empty = locked.as_mut().is_some_and(|locked| {
             locked
                 .each()
-                .all(|(_, shard)| shard.dbs.iter().all(|db| db.table.is_empty()))
+                .all(|(_, stripe)| stripe.dbs.iter().all(|db| db.table.is_empty()))
         });
         let offset = if is_empty {
             engine.log.force_select()

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::{Participant, State, hold_bytes};
 use crate::outbox::Outbox;
-use crate::{Action, Holds, Refusal, Shards, Step, Target, TransactionId, Work};
+use crate::{Action, Holds, Refusal, Step, Stripes, Target, TransactionId, Work};
 
 #[derive(Debug)]
 pub(super) struct Handoff {
@@ -17,7 +17,7 @@ pub(super) struct Handoff {
     is_drained: bool,
 }
 
-impl<S: Shards> Participant<S> {
+impl<S: Stripes> Participant<S> {
     pub fn begin_handoff(&mut self, number: u64, slots: BTreeSet<u16>, out: &mut Outbox) {
         let is_drained = false;
         let handoff = Handoff { slots, is_drained };
@@ -40,10 +40,10 @@ impl<S: Shards> Participant<S> {
         }
         for (&id, part) in &mut self.parts {
             if let State::Waiting { step, wanted, .. } = &part.state
-                && first_blocked(&mut self.shards, id, wanted).is_none()
+                && first_blocked(&mut self.stripes, id, wanted).is_none()
             {
                 for target in wanted.keys() {
-                    self.shards.visit(target, |table| table.grant(id, target));
+                    self.stripes.visit(target, |table| table.grant(id, target));
                 }
                 let action = if *step == Step::Read {
                     Action::Read
@@ -81,7 +81,7 @@ impl<S: Shards> Participant<S> {
         wanted.retain(|target, mode| part.holds.get(target).is_none_or(|held| held < mode));
         let is_foreign = wanted.keys().any(|target| match target {
             Target::Node => false,
-            Target::Key { slot, .. } => !self.shards.serves(*slot) && !seeded_bug!(HoldsForeignKeys),
+            Target::Key { slot, .. } => !self.stripes.serves(*slot) && !seeded_bug!(HoldsForeignKeys),
         });
         let is_leaving = self.handoffs.values().any(|handoff| handoff.overlaps(&wanted));
         if is_foreign || (is_leaving && !seeded_bug!(HandoffAdmitsHolds)) {
@@ -100,7 +100,7 @@ impl<S: Shards> Participant<S> {
         let mut wounded = BTreeSet::new();
         for (target, &mode) in &wanted {
             part.holds.insert(target.clone(), mode);
-            self.shards.visit(target, |table| {
+            self.stripes.visit(target, |table| {
                 table.enqueue(id, target, mode);
                 wounded.extend(table.blockers(id, target, mode).filter(|other| *other > id));
             });
@@ -125,7 +125,7 @@ impl<S: Shards> Participant<S> {
     pub fn awaited(&mut self) -> Vec<Target> {
         let parts = self.parts.iter();
         parts
-            .filter_map(|(&id, part)| first_blocked(&mut self.shards, id, part.wanted()?).cloned())
+            .filter_map(|(&id, part)| first_blocked(&mut self.stripes, id, part.wanted()?).cloned())
             .collect()
     }
 
@@ -139,7 +139,7 @@ impl<S: Shards> Participant<S> {
             } = &part.state
                 && self.now_ticks >= *deadline_ticks
                 && !seeded_bug!(NoLimitOnHoldWait)
-                && let Some(target) = first_blocked(&mut self.shards, id, wanted)
+                && let Some(target) = first_blocked(&mut self.stripes, id, wanted)
             {
                 late.push((id, target.clone()));
             }
@@ -160,10 +160,10 @@ impl Handoff {
 }
 
 /// Returns the first target for which the transaction must still wait.
-fn first_blocked<'a>(shards: &mut impl Shards, id: TransactionId, wanted: &'a Holds) -> Option<&'a Target> {
+fn first_blocked<'a>(stripes: &mut impl Stripes, id: TransactionId, wanted: &'a Holds) -> Option<&'a Target> {
     wanted.iter().find_map(|(target, &mode)| {
         let mut is_blocked = false;
-        shards.visit(target, |table| {
+        stripes.visit(target, |table| {
             is_blocked |= table.blockers(id, target, mode).next().is_some()
         });
         is_blocked.then_some(target)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::Checked;
 use super::history::{KEYS, Observation, Request, check_total};
 use super::world::{GROUPS, Node, World, decode, encode, group_id};
-use crate::{Failure, GroupId, Mode, Replies, Shards, Target, TransactionId, Work};
+use crate::{Failure, GroupId, Mode, Replies, Stripes, Target, TransactionId, Work};
 
 /// The commands of one request for one node group. A key of `None` stands for all keys of the node.
 #[derive(Clone, Default)]

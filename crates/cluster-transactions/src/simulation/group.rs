@@ -12,7 +12,7 @@ use std::rc::Rc;
 use super::history::{Data, KEYS, Version, initial_data};
 use super::random::Random;
 use crate::{
-    Action, Barrier, GroupId, HoldTable, Limits, OpenRecords, Primary, Record, Shards, Target, Term,
+    Action, Barrier, GroupId, HoldTable, Limits, OpenRecords, Primary, Record, Stripes, Target, Term,
 };
 
 pub const MEMBERS: usize = 3;
@@ -82,14 +82,14 @@ pub struct Process {
     acknowledged: [Option<usize>; MEMBERS],
 }
 
-/// The hold tables of two shards, and the process's view of its slots. A key's slot is its index.
+/// The hold tables of two stripes, and the process's view of its slots. A key's slot is its index.
 #[derive(Clone)]
 pub struct Keyspace {
     pub tables: Rc<RefCell<[HoldTable; 2]>>,
     pub served: Rc<RefCell<[bool; KEYS]>>,
 }
 
-impl Shards for Keyspace {
+impl Stripes for Keyspace {
     fn visit(&mut self, target: &Target, mut visit: impl FnMut(&mut HoldTable)) {
         let mut tables = self.tables.borrow_mut();
         match target {

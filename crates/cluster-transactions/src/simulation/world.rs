@@ -17,7 +17,7 @@ use super::group::{Change, Entry, Group, MEMBERS, Member, Process};
 use super::history::{KEYS, Observation, Request, Version};
 use super::migration::Migration;
 use super::random::Random;
-use crate::{Action, GroupId, Limits, Message, Record, Shards, TransactionId};
+use crate::{Action, GroupId, Limits, Message, Record, Stripes, TransactionId};
 
 pub const GROUPS: usize = 3;
 pub const STEPS_PER_TICK: u64 = 10;

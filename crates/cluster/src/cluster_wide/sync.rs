@@ -12,7 +12,7 @@ use crate::Cluster;
 use crate::plane::PlaneError;
 
 /// Applies the cluster's users, functions, settings and search definitions to this node. The arguments `before` and
-/// `now` are the old view and the new view. The caller must hold no shard lock.
+/// `now` are the old view and the new view. The caller must hold no stripe lock.
 pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     let reconfigured = cluster.engine.acl.configured.take_changed();
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {

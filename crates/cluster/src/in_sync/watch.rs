@@ -177,7 +177,7 @@ pub fn note_newcomers(cluster: &Cluster, before: &View, view: &View) {
 }
 
 /// Stops tracking replicas, because this node is about to become a replica itself. Client replies that are still
-/// waiting for acknowledgements are never sent. The caller must hold every shard lock.
+/// waiting for acknowledgements are never sent. The caller must hold every stripe lock.
 pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {

@@ -55,7 +55,7 @@ impl InstalledDefinitions {
 }
 
 impl SearchNode {
-    /// Installs the committed definitions from `view` in the local catalog. The caller must not hold a shard lock.
+    /// Installs the committed definitions from `view` in the local catalog. The caller must not hold a stripe lock.
     pub(crate) fn install(&self, view: &View) {
         let state = &view.state;
         let mut cluster = self.installed.cluster.lock();

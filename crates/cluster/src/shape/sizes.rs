@@ -83,13 +83,13 @@ pub(super) async fn of(cluster: &Arc<Cluster>, slots: &SlotSet, keys: u64) -> Op
 /// A cold value counts with its loaded size, so that a slot weighs the same before and after a migration.
 fn measure(keyspace: &Keyspace) -> Vec<u64> {
     let mut bytes = vec![0; SLOTS.into()];
-    for shard in 0..keyspace.shard_count() as u16 {
+    for stripe in 0..keyspace.stripe_count() as u16 {
         let (mut db, mut cursor) = (0, 0);
-        'shard: loop {
-            let locked = keyspace.lock_for_step(shard);
+        'stripe: loop {
+            let locked = keyspace.lock_for_step(stripe);
             for _ in 0..BUCKETS_PER_STEP {
-                let Some(data) = locked.shard_ref(shard).dbs.iter().nth(db) else {
-                    break 'shard;
+                let Some(data) = locked.stripe_ref(stripe).dbs.iter().nth(db) else {
+                    break 'stripe;
                 };
                 cursor = data.table.scan(cursor, |entry| {
                     let size = match entry.cold() {

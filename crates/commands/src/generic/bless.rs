@@ -85,7 +85,7 @@ pub(super) const SCAN: Command = Command {
         name: "bless|scan",
         arity: -4,
         scope: Scope::Cursor,
-        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
+        flags: flags!(Flags: READONLY, STRIPE_BY_STRIPE),
         acl: flags!(Acl: KEYSPACE),
         complexity: super::scan::SCAN.spec.complexity,
         tips: super::scan::SCAN.spec.tips,

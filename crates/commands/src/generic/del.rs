@@ -1,5 +1,5 @@
 //! DEL, UNLINK: <https://redis.io/commands/del>. The two commands behave identically: both free large values after
-//! releasing the shard locks.
+//! releasing the stripe locks.
 
 use crate::args::Args;
 use crate::cost::Cost;

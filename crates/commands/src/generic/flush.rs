@@ -1,4 +1,4 @@
-//! FLUSHDB, FLUSHALL, SWAPDB: <https://redis.io/commands/flushall>. These commands briefly lock every shard. Flushed
+//! FLUSHDB, FLUSHALL, SWAPDB: <https://redis.io/commands/flushall>. These commands briefly lock every stripe. Flushed
 //! tables are freed after the locks are released, even without ASYNC.
 
 use crate::args::Args;
@@ -24,7 +24,7 @@ pub(crate) const FLUSHDB: Command = Command {
         name: "flushdb",
         arity: -1,
         scope: Scope::AnyPrimary,
-        flags: flags!(Flags: WRITE, ALL_SHARDS),
+        flags: flags!(Flags: WRITE, ALL_STRIPES),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -44,7 +44,7 @@ pub(crate) const FLUSHALL: Command = Command {
         name: "flushall",
         arity: -1,
         scope: Scope::AnyPrimary,
-        flags: flags!(Flags: WRITE, ALL_SHARDS, ALLOW_RESTORING),
+        flags: flags!(Flags: WRITE, ALL_STRIPES, ALLOW_RESTORING),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         databases: DatabaseArgs::All,
         group: CommandGroup::Server,
@@ -65,7 +65,7 @@ pub(crate) const SWAPDB: Command = Command {
         name: "swapdb",
         arity: 3,
         scope: Scope::AnyPrimary,
-        flags: flags!(Flags: WRITE, FAST, ALL_SHARDS),
+        flags: flags!(Flags: WRITE, FAST, ALL_STRIPES),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         databases: DatabaseArgs::Named,
         group: CommandGroup::Server,

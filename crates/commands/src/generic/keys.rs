@@ -19,7 +19,7 @@ pub(crate) const KEYS: Command = Command {
         name: "keys",
         arity: 2,
         scope: Scope::Primaries(Merge::Concatenate),
-        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
+        flags: flags!(Flags: READONLY, STRIPE_BY_STRIPE),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Generic,
         since: "1.0.0",
@@ -39,7 +39,7 @@ pub(crate) const RANDOMKEY: Command = Command {
         name: "randomkey",
         arity: 1,
         scope: Scope::Primaries(Merge::Random),
-        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
+        flags: flags!(Flags: READONLY, STRIPE_BY_STRIPE),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
         since: "1.0.0",
@@ -62,7 +62,7 @@ pub(crate) const DBSIZE: Command = Command {
         name: "dbsize",
         arity: 1,
         scope: Scope::Primaries(Merge::Sum),
-        flags: flags!(Flags: READONLY, FAST, SHARD_BY_SHARD, ALLOW_RESTORING),
+        flags: flags!(Flags: READONLY, FAST, STRIPE_BY_STRIPE, ALLOW_RESTORING),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -75,7 +75,7 @@ pub(crate) const DBSIZE: Command = Command {
     run: dbsize,
 };
 
-/// Handles KEYS, locking one shard at a time. As with SCAN, a key that is created or deleted meanwhile may or may not
+/// Handles KEYS, locking one stripe at a time. As with SCAN, a key that is created or deleted meanwhile may or may not
 /// be listed.
 fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let pattern = args.get(1);
@@ -87,16 +87,16 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut names = OwnedFrame::default();
     let locked = ctx.data.locked();
     let hidden = &locked.keyspace().hidden;
-    for shard in 0..locked.keyspace().shard_count() as u16 {
-        locked.switch_shard(shard);
-        for entry in locked.shard_ref(shard).dbs[db].table.iter() {
+    for stripe in 0..locked.keyspace().stripe_count() as u16 {
+        locked.switch_stripe(stripe);
+        for entry in locked.stripe_ref(stripe).dbs[db].table.iter() {
             let live = entry.expire_at_ms().is_none_or(|at| at > live_at);
             if live && !hidden.has(entry.key()) && (all || glob::matches(pattern, entry.key(), false)) {
                 names.push(entry.key());
                 found += 1;
             }
         }
-        // Unlock the shards while writing the reply, so that other clients are not delayed. Writing can be slow: the
+        // Unlock the stripes while writing the reply, so that other clients are not delayed. Writing can be slow: the
         // whole reply is copied when its buffer grows, and again when the array length is inserted.
         if let Some(names) = names.frame() {
             locked.unlocked(|| names.iter().for_each(|name| ctx.reply.bulk(name)));
@@ -107,19 +107,19 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Number of random shards to try before scanning the shards in order.
-const MAX_RANDOM_SHARD_ATTEMPTS: usize = 128;
+/// Number of random stripes to try before scanning the stripes in order.
+const MAX_RANDOM_STRIPE_ATTEMPTS: usize = 128;
 
-/// Replies with a key from a random shard, locking one shard at a time. If repeated random picks find no key, falls
-/// back to scanning the shards in order.
+/// Replies with a key from a random stripe, locking one stripe at a time. If repeated random picks find no key, falls
+/// back to scanning the stripes in order.
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
     let keyspace = ctx.data.keyspace();
-    let shards = keyspace.shard_count();
-    for _ in 0..MAX_RANDOM_SHARD_ATTEMPTS {
-        let shard = ctx.data.rng.random_range(0..shards);
+    let stripes = keyspace.stripe_count();
+    for _ in 0..MAX_RANDOM_STRIPE_ATTEMPTS {
+        let stripe = ctx.data.rng.random_range(0..stripes);
         let mut rng = ctx.data.rng.clone();
         let live_at = live_at(ctx);
-        let drawn = table(ctx, shard).random(&mut rng, false);
+        let drawn = table(ctx, stripe).random(&mut rng, false);
         let is_shown =
             |e: &&Entry| e.expire_at_ms().is_none_or(|at| at > live_at) && !keyspace.hidden.has(e.key());
         if let Some(entry) = drawn.filter(is_shown) {
@@ -130,10 +130,10 @@ fn randomkey(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
         }
         *ctx.data.rng = rng;
     }
-    let start = ctx.data.rng.random_range(0..shards);
-    for step in 0..shards {
+    let start = ctx.data.rng.random_range(0..stripes);
+    for step in 0..stripes {
         let live_at = live_at(ctx);
-        let live = table(ctx, (start + step) % shards)
+        let live = table(ctx, (start + step) % stripes)
             .iter()
             .find(|e| e.expire_at_ms().is_none_or(|at| at > live_at) && !keyspace.hidden.has(e.key()))
             .map(|e| e.key().to_vec());
@@ -146,22 +146,22 @@ fn randomkey(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
 }
 
 fn dbsize(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
-    let shards = ctx.data.keyspace().shard_count();
-    let size: usize = (0..shards).map(|shard| table(ctx, shard).len()).sum();
+    let stripes = ctx.data.keyspace().stripe_count();
+    let size: usize = (0..stripes).map(|stripe| table(ctx, stripe).len()).sum();
     ctx.done_int(size as i64)
 }
 
-/// Unlocks the current shard and locks `shard`. Returns the new shard's key table for the selected database.
-fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a KeyTable {
+/// Unlocks the current stripe and locks `stripe`. Returns the new stripe's key table for the selected database.
+fn table<'a>(ctx: &'a mut Ctx<'_, '_>, stripe: usize) -> &'a KeyTable {
     let db = ctx.data.db as usize;
-    ctx.data.switch_shard(shard as u16);
-    &ctx.data.locked().shard(shard as u16).dbs[db].table
+    ctx.data.switch_stripe(stripe as u16);
+    &ctx.data.locked().stripe(stripe as u16).dbs[db].table
 }
 
 /// Returns the expiry cutoff for a scan. Keys that expire at or before this time are treated as missing.
 ///
 /// A scan skips expired keys instead of deleting them, because it could not log the deletions. A DEL must be logged
-/// while the key's shard is locked, but a scan unlocks each shard before anything is logged.
+/// while the key's stripe is locked, but a scan unlocks each stripe before anything is logged.
 pub(super) fn live_at(ctx: &Ctx<'_, '_>) -> i64 {
     match ctx.data.on_expired {
         OnExpired::Remove | OnExpired::Hide => ctx.data.now_ms,

@@ -1,7 +1,7 @@
-//! SCAN: <https://redis.io/commands/scan>. Visits the shards in order, holding one lock at a time.
+//! SCAN: <https://redis.io/commands/scan>. Visits the stripes in order, holding one lock at a time.
 //!
 //! ```text
-//! cursor:  [ cursor within the shard's table | shard number ]      a scan starts and ends at 0
+//! cursor:  [ cursor within the stripe's table | stripe number ]      a scan starts and ends at 0
 //! ```
 //!
 //! The standalone port of a cluster uses a [`SlotCursor`] instead, because a scan there continues on other nodes.
@@ -28,7 +28,7 @@ pub(crate) const SCAN: Command = Command {
         name: "scan",
         arity: -2,
         scope: Scope::Cursor,
-        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
+        flags: flags!(Flags: READONLY, STRIPE_BY_STRIPE),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
         since: "2.8.0",
@@ -199,7 +199,7 @@ fn scan_keys(ctx: &mut Ctx<'_, '_>, cursor: u64, options: ScanOptions<'_>) -> Cm
 /// The cursor of a scan over a cluster. The scan visits ranges of consecutive slots, each on the node that owns it.
 ///
 /// ```text
-/// [ fingerprint: 16 bits | first slot of the range: 14 | cursor within the table: 14 | shard number: 9 ]
+/// [ fingerprint: 16 bits | first slot of the range: 14 | cursor within the table: 14 | stripe number: 9 ]
 /// ```
 ///
 /// The cursor is below 2^53, so that clients with only floating-point numbers can hold it.
@@ -214,7 +214,7 @@ pub struct SlotCursor {
 }
 
 impl SlotCursor {
-    const SLOT_SHIFT: u32 = 14 + Keyspace::SHARDS.trailing_zeros();
+    const SLOT_SHIFT: u32 = 14 + Keyspace::STRIPES.trailing_zeros();
     const FINGERPRINT_SHIFT: u32 = Self::SLOT_SHIFT + SLOTS.trailing_zeros();
     const MAX_POSITION: u64 = (1 << Self::SLOT_SHIFT) - 1;
 
@@ -273,8 +273,8 @@ fn walk_slots(
     (next.pack(), found)
 }
 
-/// Scans buckets until COUNT keys are found or `10 * COUNT` buckets have been visited. Empty shards do not count toward
-/// the bucket limit. Writes the matching keys to `keys`, and returns the next cursor and the number of matches.
+/// Scans buckets until COUNT keys are found or `10 * COUNT` buckets have been visited. Empty stripes do not count
+/// toward the bucket limit. Writes the matching keys to `keys`, and returns the next cursor and the number of matches.
 ///
 /// Skips keys outside `slots`. Stops only at a cursor of at most `max_cursor`. Such cursors recur at regular intervals,
 /// because a table's cursor counts in reversed bit order.
@@ -288,20 +288,20 @@ fn walk(
 ) -> (u64, usize) {
     let has_all_slots = slots.len() == usize::from(SLOTS);
     let keyspace = ctx.data.keyspace();
-    let shards = keyspace.shard_count() as u64;
-    let bits = shards.trailing_zeros();
-    let (mut shard, mut within) = (cursor & (shards - 1), cursor >> bits);
+    let stripes = keyspace.stripe_count() as u64;
+    let bits = stripes.trailing_zeros();
+    let (mut stripe, mut within) = (cursor & (stripes - 1), cursor >> bits);
     let (db, live_at) = (ctx.data.db as usize, live_at(ctx));
     let mut steps = options.count.saturating_mul(10);
     let mut found = 0;
-    while shard < shards {
+    while stripe < stripes {
         if (found >= options.count || steps == 0) && within << bits <= max_cursor {
-            return (within << bits | shard, found);
+            return (within << bits | stripe, found);
         }
-        ctx.data.switch_shard(shard as u16);
-        let Db { table, protected, .. } = &ctx.data.locked().shard(shard as u16).dbs[db];
+        ctx.data.switch_stripe(stripe as u16);
+        let Db { table, protected, .. } = &ctx.data.locked().stripe(stripe as u16).dbs[db];
         if options.protected_only && protected.is_empty() {
-            (shard, within) = (shard + 1, 0);
+            (stripe, within) = (stripe + 1, 0);
             continue;
         }
         if !table.is_empty() {
@@ -322,7 +322,7 @@ fn walk(
             }
         });
         if within == 0 {
-            shard += 1;
+            stripe += 1;
         }
     }
     (0, found)

@@ -9,7 +9,7 @@ use crate::spec::{CommandGroup, Deprecated};
 const GETEX: Spec = Spec {
     name: "getex",
     arity: -2,
-    flags: flags!(Flags: WRITE, FAST, ALL_SHARDS),
+    flags: flags!(Flags: WRITE, FAST, ALL_STRIPES),
     acl: flags!(Acl: STRING),
     keys: &[KeySpec {
         notes: "a note",

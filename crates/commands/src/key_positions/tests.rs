@@ -217,7 +217,7 @@ fn options_determine_key_flags() {
 }
 
 #[test]
-fn sort_with_patterns_needs_all_shards() {
+fn sort_with_patterns_needs_all_stripes() {
     for (line, needs) in [
         ("sort k", false),
         ("sort k by nosort get #", false),
@@ -227,14 +227,14 @@ fn sort_with_patterns_needs_all_shards() {
         ("sort k store get by w*", true),
         ("sort k get w*->f", true),
     ] {
-        assert_eq!(needs_all_shards(&SORT, &words(line)[..]), needs, "{line}");
+        assert_eq!(needs_all_stripes(&SORT, &words(line)[..]), needs, "{line}");
     }
-    assert!(!needs_all_shards(&GET, &words("get by w*")[..]));
+    assert!(!needs_all_stripes(&GET, &words("get by w*")[..]));
     let all = Spec {
-        flags: Flags::ALL_SHARDS,
+        flags: Flags::ALL_STRIPES,
         ..spec("keys", &[])
     };
-    assert!(needs_all_shards(&all, &words("keys x")[..]));
+    assert!(needs_all_stripes(&all, &words("keys x")[..]));
 }
 
 proptest! {
@@ -254,7 +254,7 @@ proptest! {
             let mut keys = KeyRefs::new();
             let _ = find_keys(spec, &argv[..], &mut keys);
             prop_assert!(keys.iter().all(|key| (1..argv.len()).contains(&(key.index as usize))));
-            let _ = needs_all_shards(spec, &argv[..]);
+            let _ = needs_all_stripes(spec, &argv[..]);
         }
     }
 }

@@ -384,11 +384,11 @@ mod tests {
     fn multi_element_waiter_is_retried_on_each_push() {
         let mut f = Fixture::new();
         f.run("RPUSH l a");
-        let shard = f.keyspace.shard_of(f.keyspace.hash(b"l").slot);
+        let stripe = f.keyspace.stripe_of(f.keyspace.hash(b"l").slot);
         let client: Waiting = std::sync::Arc::new(());
         f.with_data(|data| {
             data.locked()
-                .shard(shard)
+                .stripe(stripe)
                 .wait_for(0, b"l", WaitTicket::default(), &client);
         });
         for push in ["RPUSH l b", "LINSERT l AFTER b c", "LMOVE l l LEFT RIGHT"] {

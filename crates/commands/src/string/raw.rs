@@ -77,7 +77,7 @@ pub(crate) fn grow(text: &mut Vec<u8>, len: usize) -> bool {
     let shorter = text.len() < len;
     if shorter && len / 2 > text.len() {
         // Most of the new string is padding, so allocate zeroed memory instead of writing zeros. Zeroed pages cost
-        // nothing until they are first written. This shortens the time that the shard stays locked.
+        // nothing until they are first written. This shortens the time that the stripe stays locked.
         let mut longer = vec![0; len];
         longer[..text.len()].copy_from_slice(text);
         *text = longer;

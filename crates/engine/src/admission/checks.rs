@@ -399,7 +399,7 @@ pub(super) fn script_memory_and_disk(session: &Session, script: &mut ScriptState
     let is_over = w.settings.maxmemory > 0
         && session.remote.is_none()
         && match script.in_exec {
-            // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
+            // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock stripes, which is not allowed
             // while EXEC holds its locks.
             true => !w.headroom.remains(w.settings.maxmemory) && w.engine.lacks_room(w.settings.maxmemory),
             false => !w.engine_handle().make_room(w),

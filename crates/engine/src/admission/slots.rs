@@ -5,7 +5,7 @@
 //! locks, the command is routed again. With the locks held, the decision stays valid until the command runs.
 
 use holdfast_cluster_state::state::Route;
-use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_stripes};
 use holdfast_commands::spec::Flags;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
@@ -112,24 +112,24 @@ impl KeyLookup<'_, '_> {
     /// During MIGRATE, this node stays responsible for the key even if the key is deleted here, because the target may
     /// still have a copy.
     ///
-    /// If a script holds the shard's lock, this function assumes that the key exists. The caller checks again after
+    /// If a script holds the stripe's lock, this function assumes that the key exists. The caller checks again after
     /// acquiring the lock.
     fn exists(&self, key: &[u8], hash: KeyHash) -> bool {
-        let shard = self.keyspace.shard_of(hash.slot);
+        let stripe = self.keyspace.stripe_of(hash.slot);
         let live = |locked: &Locked<'_>| {
-            let shard = locked.shard_ref(shard);
-            let table = &shard.dbs[self.db as usize].table;
+            let stripe = locked.stripe_ref(stripe);
+            let table = &stripe.dbs[self.db as usize].table;
             let is_live = |at| table.get(at).expire_at_ms().is_none_or(|at| at > self.now_ms);
-            table.find(hash.hash, key).is_some_and(is_live) || shard.in_transit(self.db, key)
+            table.find(hash.hash, key).is_some_and(is_live) || stripe.in_transit(self.db, key)
         };
         match self.locked {
-            Some(locked) if locked.holds(shard) => live(locked),
-            // The caller has not locked the key's shard, so assume that the key exists. If the command accesses the
-            // key, the command is routed again with that shard locked.
+            Some(locked) if locked.holds(stripe) => live(locked),
+            // The caller has not locked the key's stripe, so assume that the key exists. If the command accesses the
+            // key, the command is routed again with that stripe locked.
             Some(_) => true,
             None => self
                 .keyspace
-                .try_lock_one(shard)
+                .try_lock_one(stripe)
                 .is_none_or(|locked| live(&locked)),
         }
     }
@@ -370,7 +370,7 @@ fn decide<'f>(
     for (entry, frame) in commands {
         writes |= entry.may_replicate();
         routing.command(entry, by == RoutedFor::Transaction);
-        if session.is_standalone && needs_all_shards(entry.spec, &frame) && !view.has_one_owner() {
+        if session.is_standalone && needs_all_stripes(entry.spec, &frame) && !view.has_one_owner() {
             return Err(Redirect::CrossSlot);
         }
         let mut keys = KeyRefs::new();

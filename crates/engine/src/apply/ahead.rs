@@ -6,7 +6,7 @@
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_replication_log::UnappliedPause;
 use holdfast_resp::{Frame, parse_i64};
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use super::find;
 use crate::Engine;
@@ -46,16 +46,16 @@ impl StreamCommand {
 }
 
 impl Engine {
-    /// Locks all shards at a moment when the data contains the whole log. This stays true as long as both guards exist.
-    /// The caller must hold no locks.
+    /// Locks all stripes at a moment when the data contains the whole log. This stays true as long as both guards
+    /// exist. The caller must hold no locks.
     pub fn lock_all_applied(&self) -> (Locked<'_>, UnappliedPause<'_>) {
         // Lock first, so that a replica keeps acknowledging while this thread waits for a slow command.
-        let mut all = self.keyspace.lock(&ShardSet::All);
+        let mut all = self.keyspace.lock(&StripeSet::All);
         let pause = self.log.pause_unapplied();
         if self.log.has_unapplied() {
             drop(all);
             pause.wait_until_applied();
-            all = self.keyspace.lock(&ShardSet::All);
+            all = self.keyspace.lock(&StripeSet::All);
         }
         (all, pause)
     }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use holdfast_commands::spec::LogRole;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame};
 use holdfast_storage::cold::{ColdError, ColdRead};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use super::{Applier, find};
 use crate::cold::command::{needed_keys, queued, start_reads};
-use crate::locking::{add_shards_of_queue, shards_of};
+use crate::locking::{add_stripes_of_queue, stripes_of};
 use crate::registry::CommandEntry;
 use crate::worker::Source;
 
@@ -43,11 +43,15 @@ impl Applier {
         let keyspace = &engine.keyspace;
         let reads = match &self.queue {
             Some(queue) if entry.spec.log_role == LogRole::Exec => {
-                let locked = keyspace.lock(&add_shards_of_queue(keyspace, &queue.commands, ShardSet::none()));
+                let locked = keyspace.lock(&add_stripes_of_queue(
+                    keyspace,
+                    &queue.commands,
+                    StripeSet::none(),
+                ));
                 start_reads(&engine, db, queued(&queue.commands), &locked, usize::MAX)
             }
             None if !needed_keys(&engine, db, entry, &frame).is_empty() => {
-                let locked = keyspace.lock(&shards_of(keyspace, entry, &frame));
+                let locked = keyspace.lock(&stripes_of(keyspace, entry, &frame));
                 start_reads(&engine, db, [(entry, frame)].into_iter(), &locked, usize::MAX)
             }
             Some(_) | None => Ok(Vec::new()),

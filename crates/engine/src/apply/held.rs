@@ -1,5 +1,5 @@
-//! Replays a log with all shards locked by the caller. Other clients cannot read or change the data until the replay is
-//! complete.
+//! Replays a log with all stripes locked by the caller. Other clients cannot read or change the data until the replay
+//! is complete.
 //!
 //! Must not know: files.
 
@@ -14,8 +14,8 @@ use crate::execute;
 use crate::registry::{CommandEntry, Run};
 
 impl Applier {
-    /// Like [`Self::command`], but the caller has already locked all shards. After unlocking them, the caller must call
-    /// [`Self::take_ready`] and serve the blocked clients.
+    /// Like [`Self::command`], but the caller has already locked all stripes. After unlocking them, the caller must
+    /// call [`Self::take_ready`] and serve the blocked clients.
     ///
     /// # Errors
     /// Returns the same errors as [`Self::command`].
@@ -51,7 +51,7 @@ impl Applier {
                 },
                 None => Err(failed("exec", "ERR EXEC without MULTI")),
             },
-            // The normal dispatch is safe for these commands, because it locks no shard to run or queue them.
+            // The normal dispatch is safe for these commands, because it locks no stripe to run or queue them.
             LogRole::Multi | LogRole::Discard | LogRole::Select | LogRole::Link => {
                 self.dispatch(entry, frame, &[])
             }

@@ -19,7 +19,7 @@ use crate::transactions::tentative::{self, DataCommand};
 use crate::worker::Worker;
 use crate::{execute, locking};
 
-/// Reports that a command could run. It is called with shards locked.
+/// Reports that a command could run. It is called with stripes locked.
 pub type ReportReady = Arc<dyn Fn() + Send + Sync>;
 
 /// The state that makes a waiter a probe.
@@ -48,8 +48,8 @@ impl Probe {
         report: &ReportReady,
     ) -> Option<Self> {
         let engine = w.engine_handle();
-        let shards = locking::shards_of(&engine.keyspace, command.entry, &command.frame);
-        let mut locked = engine.keyspace.lock(&shards);
+        let stripes = locking::stripes_of(&engine.keyspace, command.entry, &command.frame);
+        let mut locked = engine.keyspace.lock(&stripes);
         let wait = match tentative::probe(w, &mut locked, command) {
             Ok(Outcome::Block(wait)) => wait,
             Err(_) if !command.entry.is(Flags::NEEDS_KEY) => return None,

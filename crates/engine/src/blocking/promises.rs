@@ -39,13 +39,13 @@ struct Promise {
 }
 
 impl Promises {
-    /// Returns `true` if any key is promised. The answer holds for the keys of the locked shards.
+    /// Returns `true` if any key is promised. The answer holds for the keys of the locked stripes.
     #[inline(always)]
     pub(crate) fn exist(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Promises a key, whose shard must be locked.
+    /// Promises a key, whose stripe must be locked.
     pub(super) fn make(&self, key: &Key, steady_ms: i64) {
         self.set(&mut self.keys.lock(), key, steady_ms + MAX_PROMISE_MS);
     }

@@ -66,7 +66,7 @@ pub fn serve_ready(w: &mut Worker) {
 /// hold no locks, and must end the wait itself if the command could not run.
 pub fn serve_at_timeout(w: &mut Worker, waiter: &Arc<Waiter>) {
     let engine = Arc::clone(&w.engine);
-    let Some(mut locked) = (engine.keyspace).lock_unless(&waiter.shards, &engine.scripts.busy.flag) else {
+    let Some(mut locked) = (engine.keyspace).lock_unless(&waiter.stripes, &engine.scripts.busy.flag) else {
         return;
     };
     let change = Change::begin(w, ChangeKind::Group);
@@ -83,11 +83,11 @@ pub fn serve_at_timeout(w: &mut Worker, waiter: &Arc<Waiter>) {
 pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) -> Option<u64> {
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
-    let shard = engine.keyspace.shard_of(key_slot(&key.1));
+    let stripe = engine.keyspace.stripe_of(key_slot(&key.1));
     let promise = engine.blocking.promises.number(key);
-    let mut turns = first_waiters(&engine.keyspace.lock_one(shard), key);
+    let mut turns = first_waiters(&engine.keyspace.lock_one(stripe), key);
     while let Some((_, (place, waiter))) = turns.pop_first() {
-        let mut locked = engine.keyspace.lock(&waiter.shards);
+        let mut locked = engine.keyspace.lock(&waiter.stripes);
         // Report changed keys only after the blocked client has been answered. The client must receive its reply before
         // any tracking invalidation that its own command causes.
         let change = Change::begin(w, ChangeKind::Group);
@@ -114,27 +114,27 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
 /// Groups the clients blocked on `key` by the condition that they wait for, and returns the first client of each group.
 /// The key must be locked.
 fn first_waiters(locked: &Locked<'_>, key: &Key) -> Turns {
-    let shard = locked.keyspace().shard_of(key_slot(&key.1));
-    let queue = locked.shard_ref(shard).queue(key.0, &key.1).into_iter();
+    let stripe = locked.keyspace().stripe_of(key_slot(&key.1));
+    let queue = locked.stripe_ref(stripe).queue(key.0, &key.1).into_iter();
     queue
         .flat_map(WaitQueue::fronts)
         .filter_map(|front| next_waiter(locked, key, front))
         .collect()
 }
 
-/// Returns the next client blocked on the key, starting at queue position `from`. The key's shard must be locked.
+/// Returns the next client blocked on the key, starting at queue position `from`. The key's stripe must be locked.
 fn next_waiter(
     locked: &Locked<'_>,
     (db, key): &Key,
     from: WaitTicket,
 ) -> Option<(u64, (WaitTicket, Arc<Waiter>))> {
-    let shard = locked.keyspace().shard_of(key_slot(key));
-    let (place, waiting) = locked.shard_ref(shard).queue(*db, key)?.next(from)?;
+    let stripe = locked.keyspace().stripe_of(key_slot(key));
+    let (place, waiting) = locked.stripe_ref(stripe).queue(*db, key)?.next(from)?;
     let waiter = Arc::clone(waiting).downcast().ok()?;
     Some((place.ticket, (place, waiter)))
 }
 
-/// Runs a waiter's command for a key that has changed. The shards of the waiter's keys are locked.
+/// Runs a waiter's command for a key that has changed. The stripes of the waiter's keys are locked.
 fn serve(
     w: &mut Worker,
     key: &Key,
@@ -261,11 +261,11 @@ fn serve(
     ServeOutcome::Over
 }
 
-/// Returns the type of a key's value. The key's shard must be locked.
+/// Returns the type of a key's value. The key's stripe must be locked.
 fn kind_at(locked: &mut Locked<'_>, (db, key): &Key) -> Option<Kind> {
     let keyspace = locked.keyspace();
     let h = keyspace.hash(key);
-    let table = &locked.shard(keyspace.shard_of(h.slot)).dbs[*db as usize].table;
+    let table = &locked.stripe(keyspace.stripe_of(h.slot)).dbs[*db as usize].table;
     table.find(h.hash, key).map(|pos| table.get(pos).kind())
 }
 

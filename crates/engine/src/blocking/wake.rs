@@ -54,7 +54,7 @@ pub fn cancel(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
 }
 
 /// Ends a wait with the given reply (CLIENT UNBLOCK, CLIENT KILL). Returns `false` and drops the reply if the wait has
-/// already ended. The caller must either pass all shards in `locked`, or hold no shard locks at all.
+/// already ended. The caller must either pass all stripes in `locked`, or hold no stripe locks at all.
 pub fn unblock(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Waiter>, reply: &[u8]) -> bool {
     let wait_state = waiter.wait_state.lock();
     let is_open = *wait_state == WaitState::Open;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use holdfast_commands::ctx::TimeoutReply;
 use holdfast_resp::{OwnedFrame, Proto};
-use holdfast_storage::keyspace::{ShardSet, WaitTicket};
+use holdfast_storage::keyspace::{StripeSet, WaitTicket};
 use parking_lot::Mutex;
 
 use super::Client;
@@ -43,8 +43,8 @@ pub struct Waiter {
     pub(crate) key_arguments: Range<usize>,
     /// The waiter's position in the queues of its keys.
     pub(crate) place: WaitTicket,
-    /// Shards of all keys of the command.
-    pub(crate) shards: ShardSet,
+    /// Stripes of all keys of the command.
+    pub(crate) stripes: StripeSet,
     /// The time of a scheduled retry, in ms on the monotonic clock, or 0 if there is none. The command then runs again
     /// even if its keys have not changed.
     pub(crate) alarm_ms: AtomicI64,
@@ -89,7 +89,7 @@ impl Waiter {
             acks: None,
             key_arguments: 0..0,
             place: WaitTicket::default(),
-            shards: ShardSet::none(),
+            stripes: StripeSet::none(),
             alarm_ms: AtomicI64::new(0),
             wait_state: Mutex::new(WaitState::Open),
             done: AtomicBool::new(false),

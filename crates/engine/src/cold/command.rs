@@ -3,7 +3,7 @@
 //! ```text
 //! a single command       warms its keys; if one is on disk, unlocks, waits for the read and runs again
 //! EXEC, a script         waits in the same way for all its declared keys, before anything runs
-//! any other case         waits for the disk with the shards locked, for at most `tier-read-timeout`
+//! any other case         waits for the disk with the stripes locked, for at most `tier-read-timeout`
 //! ```
 //!
 //! A finished read keeps its value for as long as a session holds it, so the second attempt needs no disk.
@@ -34,7 +34,7 @@ use crate::session::Session;
 use crate::wait::{Wait, WaitReason};
 use crate::worker::{Source, Worker};
 
-/// After this many waits, a command waits with its shards locked. Its values may otherwise move again each time.
+/// After this many waits, a command waits with its stripes locked. Its values may otherwise move again each time.
 const MAX_WAITS: u8 = 3;
 /// The bytes that are read for the later commands of a pipeline or a log.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -58,7 +58,7 @@ impl SessionReads {
             .all(|read| read.poll_finished(cx).is_ready())
     }
 
-    /// Starts the reads of the commands that follow in a pipeline or a log. Skips the shards that are locked now.
+    /// Starts the reads of the commands that follow in a pipeline or a log. Skips the stripes that are locked now.
     pub(crate) fn read_ahead<'f>(
         &mut self,
         engine: &Engine,
@@ -67,7 +67,7 @@ impl SessionReads {
     ) {
         let (keyspace, mut bytes) = (&engine.keyspace, 0);
         for key in commands.flat_map(|(entry, frame)| needed_keys(engine, db, entry, &frame)) {
-            let locked = keyspace.try_lock_one(keyspace.shard_of(keyspace.hash(key).slot));
+            let locked = keyspace.try_lock_one(keyspace.stripe_of(keyspace.hash(key).slot));
             if let Some(cold) = locked.as_ref().and_then(|locked| locked.value_on_disk(db, key)) {
                 bytes += cold.loaded_size();
                 if bytes > READ_AHEAD_BYTES {
@@ -102,7 +102,7 @@ impl SessionReads {
 }
 
 impl Session {
-    /// Returns `true` if the running command may unlock its shards to wait for the disk.
+    /// Returns `true` if the running command may unlock its stripes to wait for the disk.
     #[inline]
     pub(crate) fn may_wait_for_disk(&self) -> bool {
         self.reads.waits < MAX_WAITS
@@ -292,7 +292,7 @@ pub(crate) fn read_values<'f>(
     Ok(())
 }
 
-/// Starts the reads that `commands` need in the locked shards.
+/// Starts the reads that `commands` need in the locked stripes.
 pub(crate) fn start_reads<'f>(
     engine: &Engine,
     mut db: u32,
@@ -341,8 +341,8 @@ pub fn read_keys<'k>(
 ) -> Vec<Arc<dyn ColdRead>> {
     let (keyspace, mut reads, mut bytes) = (&engine.keyspace, Vec::new(), 0);
     for key in keys.take_while(|_| engine.cold.tier.has_disk()) {
-        let shard = keyspace.shard_of(keyspace.hash(key).slot);
-        let Some(locked) = keyspace.lock_one_unless(shard, &engine.scripts.busy.flag) else {
+        let stripe = keyspace.stripe_of(keyspace.hash(key).slot);
+        let Some(locked) = keyspace.lock_one_unless(stripe, &engine.scripts.busy.flag) else {
             break;
         };
         if let Some(cold) = locked.value_on_disk(db, key) {

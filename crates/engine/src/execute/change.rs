@@ -2,10 +2,10 @@
 //!
 //! | step | done by |
 //! |---|---|
-//! | 1. lock the shards | the caller |
+//! | 1. lock the stripes | the caller |
 //! | 2. change the data | the caller, after [`Change::begin`] |
 //! | 3. append the change to the log | [`Change::commit`] |
-//! | 4. note the log offset in the shards, so that later readers wait at the reply gate | [`Change::commit`] |
+//! | 4. note the log offset in the stripes, so that later readers wait at the reply gate | [`Change::commit`] |
 //! | 5. tell the listeners | [`Change::commit`] |
 //! | 6. unlock, publish events, serve blocked clients | [`Change::finish`], or the owner of the locks with [`react`] |
 //!
@@ -38,9 +38,9 @@ pub enum ChangeKind {
     Transaction,
 }
 
-/// A guard for a change to locked shards. It must be committed before they are unlocked.
+/// A guard for a change to locked stripes. It must be committed before they are unlocked.
 ///
-/// The guard borrows neither the worker nor the shards, because the changes inside a group need both.
+/// The guard borrows neither the worker nor the stripes, because the changes inside a group need both.
 #[derive(Debug)]
 #[must_use = "a change must be committed"]
 pub struct Change {
@@ -50,7 +50,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Begins a change. The shards must already be locked, because a listener that registers later scans them itself.
+    /// Begins a change. The stripes must already be locked, because a listener that registers later scans them itself.
     #[inline(always)]
     pub fn begin(w: &mut Worker, kind: ChangeKind) -> Self {
         w.collect_changed_keys();
@@ -72,7 +72,7 @@ impl Change {
         }
     }
 
-    /// Commits the change, unlocks the shards and calls [`react`]. The caller must hold no other locks.
+    /// Commits the change, unlocks the stripes and calls [`react`]. The caller must hold no other locks.
     pub fn finish(self, w: &mut Worker, mut locked: Locked<'_>) {
         self.commit(w, &mut locked);
         drop(locked);
@@ -80,7 +80,7 @@ impl Change {
     }
 
     /// Logs the keys and fields that have expired or were evicted, or a transaction's commands. Then notes the log
-    /// offset in the shards, and tells the listeners.
+    /// offset in the stripes, and tells the listeners.
     pub fn commit(self, w: &mut Worker, locked: &mut Locked<'_>) {
         debug_assert!(
             w.command.effects.dirty == 0,

@@ -18,14 +18,14 @@ use crate::Engine;
 use crate::observe::latency::LatencyEvent;
 use crate::worker::{Source, Worker};
 
-/// The name of a key that no transaction over nodes depends on, for as long as its shard stays locked.
+/// The name of a key that no transaction over nodes depends on, for as long as its stripe stays locked.
 #[derive(Clone, Copy, Debug)]
 pub struct Removable<'a>(&'a [u8]);
 
 impl<'a> Removable<'a> {
-    /// Returns `None` if the key is held. Its shard must be among `locked`.
+    /// Returns `None` if the key is held. Its stripe must be among `locked`.
     pub fn check(engine: &Engine, locked: &Locked<'_>, key: &'a [u8]) -> Option<Self> {
-        debug_assert!(locked.holds(engine.keyspace.shard_of(engine.keyspace.hash(key).slot)));
+        debug_assert!(locked.holds(engine.keyspace.stripe_of(engine.keyspace.hash(key).slot)));
         (!engine.transactions.is_held(key)).then_some(Self(key))
     }
 
@@ -45,7 +45,7 @@ impl<'a> Removable<'a> {
     }
 }
 
-/// Deletes keys, and logs one DEL. Their shards must be locked.
+/// Deletes keys, and logs one DEL. Their stripes must be locked.
 pub fn delete_keys(w: &mut Worker, db: u32, keys: &[Removable<'_>], locked: &mut Locked<'_>) {
     let change = Change::begin(w, ChangeKind::Write);
     let mut data = w.data(locked, db);
@@ -86,7 +86,7 @@ pub fn evict(w: &mut Worker) -> Result<Eviction, NoVictim> {
         })?,
         chosen => chosen?,
     };
-    // Check the role under the shard lock, where it cannot change. The server may have just become a replica, and a
+    // Check the role under the stripe lock, where it cannot change. The server may have just become a replica, and a
     // replica would not log the eviction.
     if engine.ignores_maxmemory() {
         return Err(NoVictim::TryLater);
@@ -130,16 +130,16 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
         .end_event(LatencyEvent::ExpireDel, began, w.now_ms);
 }
 
-/// Removes up to [`EXPIRE_BATCH`] expired keys from one chunk of a shard's hash table. The caller must hold no locks.
-pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
+/// Removes up to [`EXPIRE_BATCH`] expired keys from one chunk of a stripe's hash table. The caller must hold no locks.
+pub fn expire_chunk(w: &mut Worker, db: u32, stripe: u16, chunk: usize) -> ChunkState {
     let engine = w.engine_handle();
-    let mut locked = engine.keyspace.lock_for_step(shard);
-    // Call `may_expire` while the shard is locked. A role change needs all shard locks, so the server cannot become a
+    let mut locked = engine.keyspace.lock_for_step(stripe);
+    // Call `may_expire` while the stripe is locked. A role change needs all stripe locks, so the server cannot become a
     // replica between this check and the removal of the keys.
     if !may_expire(w) {
         return ChunkState::Missing;
     }
-    let table = &mut locked.shard(shard).dbs[db as usize].table;
+    let table = &mut locked.stripe(stripe).dbs[db as usize].table;
     if chunk >= table.chunk_count() {
         return ChunkState::Missing;
     }
@@ -162,7 +162,7 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
     }
 }
 
-/// Maximum number of keys that [`expire_chunk`] removes while holding the shard's lock.
+/// Maximum number of keys that [`expire_chunk`] removes while holding the stripe's lock.
 const EXPIRE_BATCH: usize = 64;
 
 /// The result of [`expire_chunk`].
@@ -177,7 +177,7 @@ pub enum ChunkState {
 }
 
 /// Removes expired keys from the hash table bucket that a command is about to write to. This lets expiry keep up with
-/// clients that create many short-lived keys. The command has already locked the shard.
+/// clients that create many short-lived keys. The command has already locked the stripe.
 #[cold]
 pub(super) fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
     // Do not expire unrelated keys during a transaction, because the transaction must log only its own changes.
@@ -208,8 +208,8 @@ fn remove_one(
     how: impl FnOnce(&mut Data<'_, '_>, &[u8]) -> bool,
 ) -> bool {
     let engine = w.engine_handle();
-    let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
-    let mut locked = engine.keyspace.lock_one(shard);
+    let stripe = engine.keyspace.stripe_of(engine.keyspace.hash(key).slot);
+    let mut locked = engine.keyspace.lock_one(stripe);
     if Removable::by_expiry(&engine, &locked, key).is_none() {
         return false;
     }

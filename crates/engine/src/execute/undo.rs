@@ -10,7 +10,7 @@ use holdfast_resp::ReplyMark;
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::Locked;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use crate::worker::{Source, Worker};
 
@@ -95,17 +95,17 @@ pub(crate) fn restore(w: &mut Worker, locked: &mut Locked<'_>) {
 pub(super) fn begin_if_reply_may_fail(w: &mut Worker, locked: &Locked<'_>, db: u32) -> bool {
     /// A reply can be this many times as large as the value that it comes from.
     const MAX_EXPANSION: usize = 8;
-    let (Some(max_bytes), None, ShardSet::Some(shards)) = (
+    let (Some(max_bytes), None, StripeSet::Some(stripes)) = (
         w.reply.max_measured_bytes(),
         &w.command.transaction,
         locked.held(),
     ) else {
         return false;
     };
-    let is_large = |shard: &u16| {
-        locked.shard_ref(*shard).dbs[db as usize].table.counted_bytes() > max_bytes / MAX_EXPANSION
+    let is_large = |stripe: &u16| {
+        locked.stripe_ref(*stripe).dbs[db as usize].table.counted_bytes() > max_bytes / MAX_EXPANSION
     };
-    let may_fail = shards.iter().any(is_large);
+    let may_fail = stripes.iter().any(is_large);
     if may_fail {
         w.command.effects.journal.begin();
     }

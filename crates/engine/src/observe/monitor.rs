@@ -1,6 +1,6 @@
 //! MONITOR: streams every executed command to the monitoring clients.
 //!
-//! The monitor list's lock determines the order of the output. A data command is reported while its shards are locked,
+//! The monitor list's lock determines the order of the output. A data command is reported while its stripes are locked,
 //! so commands on the same key appear in execution order. Commands on different keys may run concurrently on different
 //! workers, and appear in one of several valid orders.
 

@@ -68,7 +68,7 @@ impl Importing {
     }
 
     /// Returns `true` if the session may modify this slot. The caller can rely on the result only while it holds the
-    /// lock of the slot's shard.
+    /// lock of the slot's stripe.
     pub fn may_change(&self, slot: u16) -> bool {
         self.slots.contains(slot) && !self.over.load(Ordering::Acquire)
     }

@@ -23,7 +23,7 @@ pub fn elsewhere(cluster: &SlotRouting, config: &Config, waiter: &Waiter) -> Opt
 
 /// Returns `true` if a blocked write command, such as BLPOP, must keep waiting because its slot is about to change
 /// owner. The new owner would miss a write that ran now. A periodic job retries the command later. The caller must have
-/// locked the key's shard.
+/// locked the key's stripe.
 pub fn must_wait(cluster: &SlotRouting, stops: &WriteStops, waiter: &Waiter) -> bool {
     let Some(key) = waiter.first_key() else {
         return false;

@@ -217,7 +217,7 @@ impl Busy {
     }
 
     /// Asks the oldest running script of this kind to stop. Skips a script that has written or has already been asked,
-    /// because it may be waiting for the shards of a younger one.
+    /// because it may be waiting for the stripes of a younger one.
     ///
     /// # Errors
     /// See [`Unkillable`].

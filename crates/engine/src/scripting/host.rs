@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use holdfast_cluster_transactions::{Mode, Target};
 use holdfast_commands::args::Args;
-use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::key_positions::needs_all_stripes;
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::{Called, Host, LogLevel, OUT_OF_MEMORY, ScriptFlags, Tick};
 use holdfast_storage::encoding::table::keys_equal;
-use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, Locked, StripeSet};
 
 use super::budget::ScriptMemory;
 use super::busy::{RunningScript, ScriptKind, kill_command};
@@ -22,14 +22,14 @@ use crate::client::flag;
 use crate::cold::command::read_values;
 use crate::execute::undo;
 use crate::execute::{self, Caller};
-use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
+use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_stripes};
 use crate::routing::route::Redirect;
 use crate::session::Session;
 use crate::transactions::holds::{Turn, add_hold};
 use crate::worker::Worker;
 use crate::{acl, locking};
 
-/// The server-side state of one script run, including its locked shards.
+/// The server-side state of one script run, including its locked stripes.
 pub(super) struct ScriptHost<'a, 'k> {
     pub(super) session: &'a mut Session,
     pub(super) w: &'a mut Worker,
@@ -55,22 +55,22 @@ pub(super) struct ScriptRules<'a> {
     pub(super) name: &'a str,
     /// The command that runs the script.
     pub(super) command: Frame<'a>,
-    /// Shards of the script's declared keys.
-    pub(super) declared: &'a ShardSet,
+    /// Stripes of the script's declared keys.
+    pub(super) declared: &'a StripeSet,
     /// The first few declared keys, so that a command on one of them need not hash it again.
     pub(super) first_keys: &'a [HashedKey<'a>],
     /// The value of `reserve-shares scripts`, in bytes.
     pub(super) memory_limit: usize,
     /// The argument indices of the declared keys. `None` unless source analysis expects no other keys, and the script
-    /// has used no other key so far. While this is set, a slow script keeps only these keys locked, not their shards.
+    /// has used no other key so far. While this is set, a slow script keeps only these keys locked, not their stripes.
     pub proven_keys: Option<std::ops::Range<usize>>,
 }
 
 /// Why a script was stopped. It is undone, and runs again from its start.
 #[derive(Debug)]
 pub(super) enum Restart {
-    /// It needs a shard that is not locked.
-    WithAllShards,
+    /// It needs a stripe that is not locked.
+    WithAllStripes,
     /// It needs a key that is held, promised, on disk or on another node.
     After(Denial),
 }
@@ -80,12 +80,12 @@ pub(super) enum Restart {
 pub(super) struct ScriptEffects {
     /// True if the script published a message or wrote a log line.
     has_output: bool,
-    /// True if the script used a key outside the shards of its declared keys.
+    /// True if the script used a key outside the stripes of its declared keys.
     pub(super) used_undeclared_key: bool,
     pub(super) restart: Option<Restart>,
     /// True if the script has caught a memory error. It is stopped at its next command.
     pub(super) has_caught_memory_error: bool,
-    /// True if the script has locked all shards, and no key was held then.
+    /// True if the script has locked all stripes, and no key was held then.
     has_whole_node: bool,
     /// True if the script runs over several nodes, declares no flags, and needed no memory for its first write.
     ignores_maxmemory: bool,
@@ -136,7 +136,7 @@ impl ScriptHost<'_, '_> {
                 self.note_write(entry)?;
                 if self.w.command.is_tentative()
                     && entry.is(Flags::WRITE)
-                    && needs_all_shards(entry.spec, &frame)
+                    && needs_all_stripes(entry.spec, &frame)
                 {
                     self.take_whole_node()?;
                 }
@@ -150,7 +150,7 @@ impl ScriptHost<'_, '_> {
                 execute::run_locked(self.w, &caller, entry, handler, args, self.locked);
             }
             Run::Server(handler) => {
-                if locks_all_shards(entry) {
+                if locks_all_stripes(entry) {
                     self.ensure_all_locked()?;
                 }
                 self.check_declared_keys(entry, &frame);
@@ -190,7 +190,8 @@ impl ScriptHost<'_, '_> {
     /// Runs a command of a script whose keys are on several nodes.
     #[cold]
     fn run_remote(&mut self, entry: &'static CommandEntry, frame: Frame<'_>) -> Result<(), Refusal> {
-        // A server refuses a script at its start or first write. Here, any shard that it writes to may be the full one.
+        // A server refuses a script at its start or first write. Here, any stripe that it writes to may be the full
+        // one.
         if !self.state.wrote && self.state.flags.has(ScriptFlags::COMPAT) {
             self.seen.ignores_maxmemory = !entry.is(Flags::DENYOOM);
         }
@@ -213,7 +214,7 @@ impl ScriptHost<'_, '_> {
             (_, Some(remote)) if matches!(entry.run, Run::Data(_)) || entry.is(Flags::PUBLISHES) => {
                 self.w.reply.raw(&remote.call(call).ok_or(Refusal::Stop)?);
             }
-            (Run::Server(handler), _) if entry.is(Flags::NO_SHARDS) && !entry.is(Flags::WRITE) => {
+            (Run::Server(handler), _) if entry.is(Flags::NO_STRIPES) && !entry.is(Flags::WRITE) => {
                 let locked = Some(&mut *self.locked);
                 self.session
                     .run_server(entry, handler, Args::new(&frame), self.w, locked);
@@ -322,7 +323,7 @@ impl ScriptHost<'_, '_> {
         Some(transaction.after_logging.len())
     }
 
-    /// Checks that a command uses only declared keys, if the locks rely on that. Otherwise, locks whole shards again.
+    /// Checks that a command uses only declared keys, if the locks rely on that. Otherwise, locks whole stripes again.
     fn check_declared_keys(&mut self, entry: &CommandEntry, frame: &Frame<'_>) {
         let Some(declared) = self.rules.proven_keys.clone() else {
             return;
@@ -351,8 +352,8 @@ impl ScriptHost<'_, '_> {
         }
     }
 
-    /// Locks the whole shards of the declared keys for the rest of the run. Other clients may have used the other keys
-    /// of these shards until now. Their commands count as running before the script, which has not used those keys.
+    /// Locks the whole stripes of the declared keys for the rest of the run. Other clients may have used the other keys
+    /// of these stripes until now. Their commands count as running before the script, which has not used those keys.
     #[cold]
     fn note_undeclared_key(&mut self) {
         self.seen.used_undeclared_key = true;
@@ -360,7 +361,8 @@ impl ScriptHost<'_, '_> {
         self.locked.rejoin();
     }
 
-    /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key with its hash.
+    /// Ensures that the stripes of a command's keys are locked. For a single-key command, returns the key with its
+    /// hash.
     fn ensure_locked<'f>(
         &mut self,
         entry: &CommandEntry,
@@ -385,20 +387,20 @@ impl ScriptHost<'_, '_> {
                 if declared.is_none() {
                     self.check_declared_keys(entry, frame);
                 }
-                self.ensure_shard_locked(keyspace.shard_of(hash.slot))?;
+                self.ensure_stripe_locked(keyspace.stripe_of(hash.slot))?;
                 Ok(Some(HashedKey { key, hash }))
             }
-            KeyPlan::All | KeyPlan::ShardByShard => self.ensure_all_locked().map(|()| None),
+            KeyPlan::All | KeyPlan::StripeByStripe => self.ensure_all_locked().map(|()| None),
             KeyPlan::Specs => {
-                if needs_all_shards(entry.spec, frame) {
+                if needs_all_stripes(entry.spec, frame) {
                     return self.ensure_all_locked().map(|()| None);
                 }
                 self.check_declared_keys(entry, frame);
-                match locking::shards_of(keyspace, entry, frame) {
-                    ShardSet::All => self.ensure_all_locked()?,
-                    ShardSet::Some(shards) => {
-                        for shard in shards {
-                            self.ensure_shard_locked(shard)?;
+                match locking::stripes_of(keyspace, entry, frame) {
+                    StripeSet::All => self.ensure_all_locked()?,
+                    StripeSet::Some(stripes) => {
+                        for stripe in stripes {
+                            self.ensure_stripe_locked(stripe)?;
                         }
                     }
                 }
@@ -407,16 +409,16 @@ impl ScriptHost<'_, '_> {
         }
     }
 
-    fn ensure_shard_locked(&mut self, shard: u16) -> Result<(), Refusal> {
+    fn ensure_stripe_locked(&mut self, stripe: u16) -> Result<(), Refusal> {
         let declared = match self.rules.declared {
-            ShardSet::All => true,
-            ShardSet::Some(shards) => shards.binary_search(&shard).is_ok(),
+            StripeSet::All => true,
+            StripeSet::Some(stripes) => stripes.binary_search(&stripe).is_ok(),
         };
         self.seen.used_undeclared_key |= !declared;
-        if self.locked.holds(shard) {
+        if self.locked.holds(stripe) {
             return Ok(());
         }
-        Err(self.restart(Restart::WithAllShards))
+        Err(self.restart(Restart::WithAllStripes))
     }
 
     fn ensure_all_locked(&mut self) -> Result<(), Refusal> {
@@ -424,7 +426,7 @@ impl ScriptHost<'_, '_> {
         if self.locked.holds_all() {
             return Ok(());
         }
-        Err(self.restart(Restart::WithAllShards))
+        Err(self.restart(Restart::WithAllStripes))
     }
 
     /// Registers the script as long-running, so that SCRIPT KILL finds it.
@@ -566,8 +568,8 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // At shutdown, stop the script, because the final save needs the shards that the script has locked. Do not stop
-        // it if it has written data and the AOF is on. In that case, the watchdog ends the process without saving.
+        // At shutdown, stop the script, because the final save needs the stripes that the script has locked. Do not
+        // stop it if it has written data and the AOF is on. In that case, the watchdog ends the process without saving.
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             match self.w.command.effects.journal.is_on() {

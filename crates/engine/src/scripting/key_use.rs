@@ -5,7 +5,7 @@ use holdfast_resp::OwnedFrame;
 use holdfast_scripting::{KeyArgs, uses_only_declared_keys};
 
 use super::Learned;
-use crate::registry::{KeyPlan, Registry, Run, locks_all_shards};
+use crate::registry::{KeyPlan, Registry, Run, locks_all_stripes};
 
 /// Analyzes a script's source to see whether it uses only its declared keys.
 pub(super) fn learn(source: &[u8]) -> Learned {
@@ -17,7 +17,7 @@ pub(super) fn learn(source: &[u8]) -> Learned {
 }
 
 /// Returns the positions of a command's key arguments. Returns `None` if the positions depend on the arguments, or if
-/// the command needs all shards.
+/// the command needs all stripes.
 pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     let call = OwnedFrame::from_args([name]);
     let entry = Registry::get().resolve(&call.frame()?).ok()?;
@@ -26,9 +26,9 @@ pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     }
     let needs_all = match entry.run {
         Run::Data(_) => {
-            matches!(entry.keys, KeyPlan::All | KeyPlan::ShardByShard) || entry.is(Flags::ALL_SHARDS)
+            matches!(entry.keys, KeyPlan::All | KeyPlan::StripeByStripe) || entry.is(Flags::ALL_STRIPES)
         }
-        Run::Server(_) => locks_all_shards(entry),
+        Run::Server(_) => locks_all_stripes(entry),
         Run::Container => true,
     };
     if needs_all || entry.may_use_links {

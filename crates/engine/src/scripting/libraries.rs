@@ -20,7 +20,7 @@ pub struct Function {
     pub description: Option<Vec<u8>>,
     /// The flags that the function declares.
     pub flags: ScriptFlags,
-    /// Records whether the function is known to use only its declared keys. If so, a call locks only their shards.
+    /// Records whether the function is known to use only its declared keys. If so, a call locks only their stripes.
     pub learned: Learned,
 }
 

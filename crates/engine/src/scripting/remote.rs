@@ -1,4 +1,4 @@
-//! Runs a script whose keys are on several nodes. It runs on a thread of its own, without shard locks, and each of its
+//! Runs a script whose keys are on several nodes. It runs on a thread of its own, without stripe locks, and each of its
 //! data commands goes to a transaction (ADR 0076).
 //!
 //! Must not know: nodes, holds.
@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::Port;
 use holdfast_resp::{Frame, OwnedFrame, Proto};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use crate::execute::undo;
 use crate::execute::{Change, ChangeKind};
@@ -64,7 +64,7 @@ impl Session {
         w.reply.library_style = self.library_style;
         w.serve(&self.client);
         self.remote = Some(keys);
-        let mut locked = engine.keyspace.lock(&ShardSet::none());
+        let mut locked = engine.keyspace.lock(&StripeSet::none());
         let change = Change::begin(w, ChangeKind::Transaction);
         tentative::begin(w);
         if let Run::Server(handler) = entry.run {

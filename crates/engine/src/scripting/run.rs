@@ -1,17 +1,17 @@
-//! Runs a script or function: chooses the shards to lock, propagates its effects and writes its reply.
+//! Runs a script or function: chooses the stripes to lock, propagates its effects and writes its reply.
 //!
-//! The choice of shards depends on whether the script is known to use only its declared keys. A script is in one of
+//! The choice of stripes depends on whether the script is known to use only its declared keys. A script is in one of
 //! four states:
 //!
-//! - `certain`: source analysis (`key_use`) shows that the script uses only its declared keys. Only their shards are
+//! - `certain`: source analysis (`key_use`) shows that the script uses only its declared keys. Only their stripes are
 //!   locked. A script can deceive the analysis, so `host` still checks each key.
-//! - `unknown`: all shards are locked. After the run, the state becomes `declared` if the script used only its declared
-//!   keys, and `undeclared` otherwise.
-//! - `declared`: only the shards of the declared keys are locked.
-//! - `undeclared`: all shards are locked.
+//! - `unknown`: all stripes are locked. After the run, the state becomes `declared` if the script used only its
+//!   declared keys, and `undeclared` otherwise.
+//! - `declared`: only the stripes of the declared keys are locked.
+//! - `undeclared`: all stripes are locked.
 //!
-//! A script that needs another shard is undone, marked `undeclared`, and restarted. So is one that meets a key that is held
-//! or on another node. It then waits, or runs again as a transaction over nodes (ADR 0076).
+//! A script that needs another stripe is undone, marked `undeclared`, and restarted. So is one that meets a key that is
+//! held or on another node. It then waits, or runs again as a transaction over nodes (ADR 0076).
 //!
 //! A script that has written is never killed, except at shutdown.
 
@@ -23,7 +23,7 @@ use holdfast_scripting::{
     Arguments, Host, LibraryLoadError, OUT_OF_MEMORY, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm,
     library_header,
 };
-use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, Locked, StripeSet};
 use smallvec::SmallVec;
 
 use super::Learned;
@@ -51,7 +51,7 @@ pub struct ScriptJob<'j> {
     pub flags: ScriptFlags,
     /// True if the script was started by a read-only command, such as EVAL_RO.
     pub read_only: bool,
-    /// Records whether the script is known to use only its declared keys. This decides which shards are locked.
+    /// Records whether the script is known to use only its declared keys. This decides which stripes are locked.
     pub learned: &'j Learned,
     /// The command that runs the script, such as EVAL or FCALL.
     pub command: Frame<'j>,
@@ -92,10 +92,10 @@ pub fn run(
     let engine = call.w.engine_handle();
     let keyspace = &engine.keyspace;
     let mut keys = SmallVec::<[_; 4]>::new();
-    let mut declared = ShardSet::none();
+    let mut declared = StripeSet::none();
     for key in job.keys() {
         let hash = keyspace.hash(key);
-        declared.add(keyspace.shard_of(hash.slot));
+        declared.add(keyspace.stripe_of(hash.slot));
         if keys.len() < keys.inline_size() {
             keys.push(HashedKey { key, hash });
         }
@@ -151,7 +151,7 @@ struct ScriptRun<'a> {
     /// The buffer for the replies to the script's commands.
     reply: &'a mut Reply,
     first_keys: &'a [HashedKey<'a>],
-    declared: &'a ShardSet,
+    declared: &'a StripeSet,
     /// The state at the start of each attempt.
     state: ScriptState,
     /// The value of `reserve-shares scripts`, in bytes.
@@ -174,7 +174,7 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// Locks the shards, and runs the script once. Returns `None` if it must run again at once.
+    /// Locks the stripes, and runs the script once. Returns `None` if it must run again at once.
     fn with_own_locks(
         &mut self,
         call: &mut ServerRequest<'_, '_>,
@@ -183,8 +183,8 @@ impl ScriptRun<'_> {
         let (job, arguments, busy) = (self.job, self.arguments(), &engine.scripts.busy);
         // Only a client's script has a journal, without which it could not restart.
         let locks_all = !job.learned.is_declared() || call.w.source != Source::Clients;
-        let shards = if locks_all { &ShardSet::All } else { self.declared };
-        let Some(mut locked) = engine.keyspace.lock_unless(shards, &busy.flag) else {
+        let stripes = if locks_all { &StripeSet::All } else { self.declared };
+        let Some(mut locked) = engine.keyspace.lock_unless(stripes, &busy.flag) else {
             return Err(ServerError::new(busy.text_now()));
         };
         let requester = Requester::Script(call.session, &mut self.state);
@@ -220,7 +220,7 @@ impl ScriptRun<'_> {
             }
             change.commit(call.w, &mut locked);
             return Ok(match restart {
-                Restart::WithAllShards => None,
+                Restart::WithAllStripes => None,
                 Restart::After(denial) => Some(wait_or_fail(call, denial)),
             });
         }

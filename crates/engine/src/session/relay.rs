@@ -11,14 +11,14 @@ use std::task::Context;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, ReplyMark};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use super::{Flow, Interruption, Plan, Replies, Session, WHOLE_LOG};
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking::Waiter;
 use crate::client::flag;
 use crate::execute::{Change, ChangeKind};
-use crate::registry::{CommandEntry, Run, locks_all_shards};
+use crate::registry::{CommandEntry, Run, locks_all_stripes};
 use crate::routing::route::Redirect;
 use crate::wait::{Wait, WaitReason};
 use crate::worker::Worker;
@@ -178,12 +178,12 @@ impl Session {
     pub fn run_after_commit(&mut self, entry: &'static CommandEntry, frame: Frame<'_>, w: &mut Worker) {
         let Run::Server(handler) = entry.run else { return };
         let (engine, args) = (w.engine_handle(), Args::new(&frame));
-        let shards = if locks_all_shards(entry) {
-            ShardSet::All
+        let stripes = if locks_all_stripes(entry) {
+            StripeSet::All
         } else {
-            ShardSet::none()
+            StripeSet::none()
         };
-        let mut locked = engine.keyspace.lock(&shards);
+        let mut locked = engine.keyspace.lock(&stripes);
         let change = Change::begin(w, ChangeKind::Transaction);
         w.meter.skip();
         self.run_server(entry, handler, args, w, Some(&mut locked));

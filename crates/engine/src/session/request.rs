@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use crate::blocking::{self, Waiter};
 use crate::execute::{Change, ChangeKind};
@@ -42,7 +42,7 @@ pub struct ServerRequest<'a, 'k> {
     pub w: &'a mut Worker,
     /// The command.
     pub entry: &'static CommandEntry,
-    /// The shards that the enclosing transaction or script holds.
+    /// The stripes that the enclosing transaction or script holds.
     pub locked: Option<&'a mut Locked<'k>>,
 }
 
@@ -104,10 +104,10 @@ impl ServerRequest<'_, '_> {
         Ok(blocked)
     }
 
-    /// Calls `f` with `shards` locked, or with the locks of the enclosing transaction. `f` runs inside a [`Change`].
-    pub fn with_shards<R>(
+    /// Calls `f` with `stripes` locked, or with the locks of the enclosing transaction. `f` runs inside a [`Change`].
+    pub fn with_stripes<R>(
         &mut self,
-        shards: &ShardSet,
+        stripes: &StripeSet,
         f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R,
     ) -> R {
         let run = |locked: &mut Locked<'_>, w: &mut Worker| {
@@ -119,7 +119,7 @@ impl ServerRequest<'_, '_> {
         };
         match &mut self.locked {
             Some(locked) => run(locked, self.w),
-            None => run(&mut self.session.engine.keyspace.lock(shards), self.w),
+            None => run(&mut self.session.engine.keyspace.lock(stripes), self.w),
         }
     }
 }

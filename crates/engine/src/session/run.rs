@@ -250,12 +250,12 @@ impl Session {
         if self.tracks && w.settings.maxmemory > 0 {
             self.deliver_mail_early(w);
         }
-        // The shards are unlocked at the end of this block.
+        // The stripes are unlocked at the end of this block.
         let interruption = {
             let locked = match (entry.keys, keys) {
                 (KeyPlan::One(_), [key]) => engine
                     .keyspace
-                    .try_lock_one(engine.keyspace.shard_of(key.hash.slot)),
+                    .try_lock_one(engine.keyspace.stripe_of(key.hash.slot)),
                 _ => None,
             };
             let mut locked = match locked {
@@ -393,7 +393,7 @@ impl Session {
         })
     }
 
-    /// Runs one of the server's own commands. Inside EXEC or a script, `locked` holds the shards that are already
+    /// Runs one of the server's own commands. Inside EXEC or a script, `locked` holds the stripes that are already
     /// locked.
     pub fn run_server(
         &mut self,

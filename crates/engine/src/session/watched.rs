@@ -28,15 +28,18 @@ impl Session {
         let busy = &self.engine.scripts.busy;
         for key in keys {
             let keyspace = &self.engine.keyspace;
-            let shard = keyspace.shard_of(keyspace.hash(key).slot);
-            if keyspace.lock_one_unless(shard, &busy.flag).is_none() {
+            let stripe = keyspace.stripe_of(keyspace.hash(key).slot);
+            if keyspace.lock_one_unless(stripe, &busy.flag).is_none() {
                 return Err(busy.text_now());
             }
             if let Vacant(place) = self.watching.keys.entry((self.db, Box::from(*key))) {
                 place.insert(w.now_ms);
                 self.client.note_interest(key, true);
                 execute::expire(w, self.db, key);
-                keyspace.lock_one(shard).shard(shard).watch(self.db, key, &dirty);
+                keyspace
+                    .lock_one(stripe)
+                    .stripe(stripe)
+                    .watch(self.db, key, &dirty);
             }
         }
         self.client
@@ -45,7 +48,7 @@ impl Session {
         Ok(())
     }
 
-    /// Returns `true` if a key has changed or expired since it was watched. The keys' shards must be locked.
+    /// Returns `true` if a key has changed or expired since it was watched. The keys' stripes must be locked.
     pub fn watched_changed(&self, locked: &mut Locked<'_>, now_ms: i64) -> bool {
         if self
             .watching
@@ -58,7 +61,7 @@ impl Session {
         let keyspace = locked.keyspace();
         self.watching.keys.iter().any(|((db, key), since_ms)| {
             let hash = keyspace.hash(key);
-            let table = &locked.shard(keyspace.shard_of(hash.slot)).dbs[*db as usize].table;
+            let table = &locked.stripe(keyspace.stripe_of(hash.slot)).dbs[*db as usize].table;
             let at = table
                 .find(hash.hash, key)
                 .and_then(|pos| table.get(pos).expire_at_ms());
@@ -76,20 +79,20 @@ impl Session {
             for (db, key) in keys.into_keys() {
                 self.client.note_interest(&key, false);
                 let keyspace = &self.engine.keyspace;
-                let shard = keyspace.shard_of(keyspace.hash(&key).slot);
-                match keyspace.lock_one_unless(shard, &self.engine.scripts.busy.flag) {
-                    Some(mut locked) => locked.shard(shard).unwatch(db, &key, &dirty),
-                    None => left.push((db, key, shard)),
+                let stripe = keyspace.stripe_of(keyspace.hash(&key).slot);
+                match keyspace.lock_one_unless(stripe, &self.engine.scripts.busy.flag) {
+                    Some(mut locked) => locked.stripe(stripe).unwatch(db, &key, &dirty),
+                    None => left.push((db, key, stripe)),
                 }
             }
             if !left.is_empty() {
-                // A script that is over its time limit holds these shards. Unwatch the keys on another thread, because
+                // A script that is over its time limit holds these stripes. Unwatch the keys on another thread, because
                 // this thread must stay free to serve SCRIPT KILL.
                 let engine = Arc::clone(&self.engine);
                 let unwatch = move || {
-                    for (db, key, shard) in left {
-                        let mut locked = engine.keyspace.lock_one(shard);
-                        locked.shard(shard).unwatch(db, &key, &dirty);
+                    for (db, key, stripe) in left {
+                        let mut locked = engine.keyspace.lock_one(stripe);
+                        locked.stripe(stripe).unwatch(db, &key, &dirty);
                     }
                 };
                 if let Err(error) = holdfast_base_threads::jobs::spawn("unwatch", unwatch) {

@@ -146,7 +146,7 @@ impl TrackingTable {
     }
 
     /// Removes all keys, and calls `notify` while all partitions are locked (see [`Self::forget`]). A large table is
-    /// freed on another thread, because the caller holds every shard lock and would stall the server.
+    /// freed on another thread, because the caller holds every stripe lock and would stall the server.
     pub fn clear(&self, notify: impl FnOnce()) {
         let mut parts: Vec<_> = self.parts.iter().map(|part| part.0.lock()).collect();
         notify();

@@ -1,8 +1,8 @@
-//! The hold tables, one for each shard.
+//! The hold tables, one for each stripe.
 //!
-//! A table has its own lock, so taking a hold never waits for a slow command. A command checks the table with its shards
-//! locked, and a transaction locks the shards of its keys after it has the holds. The command therefore either sees the
-//! hold, or ends before the transaction uses the key.
+//! A table has its own lock, so taking a hold never waits for a slow command. A command checks the table with its
+//! stripes locked, and a transaction locks the stripes of its keys after it has the holds. The command therefore either
+//! sees the hold, or ends before the transaction uses the key.
 //!
 //! Must not know: how a command waits.
 
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use holdfast_cluster_transactions::{HoldTable, Holds, Mode, Shards, Target, TransactionId};
-use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_cluster_transactions::{HoldTable, Holds, Mode, Stripes, Target, TransactionId};
+use holdfast_commands::key_positions::needs_all_stripes;
 use holdfast_commands::spec::Flags;
 use holdfast_commands::split::used_keys;
 use holdfast_resp::Frame;
@@ -36,7 +36,7 @@ pub(super) struct HoldTables {
 
 /// The protocol's access to the tables and the cluster view.
 #[derive(Debug)]
-pub struct NodeShards {
+pub struct NodeStripes {
     pub(super) tables: Arc<HoldTables>,
     pub(super) routing: Arc<SlotRouting>,
 }
@@ -52,7 +52,7 @@ pub(crate) enum Turn {
 impl Default for HoldTables {
     fn default() -> Self {
         Self {
-            tables: (0..Keyspace::SHARDS).map(|_| Default::default()).collect(),
+            tables: (0..Keyspace::STRIPES).map(|_| Default::default()).collect(),
             in_use: AtomicUsize::new(0),
             has_changed: AtomicBool::new(false),
         }
@@ -68,7 +68,7 @@ impl HoldTables {
     }
 
     fn of_slot(&self, slot: u16) -> &(Mutex<HoldTable>, AtomicBool) {
-        &self.tables[usize::from(slot) % Keyspace::SHARDS]
+        &self.tables[usize::from(slot) % Keyspace::STRIPES]
     }
 
     pub(super) fn visit(&self, target: &Target, mut visit: impl FnMut(&mut HoldTable)) {
@@ -88,7 +88,7 @@ impl HoldTables {
     }
 }
 
-impl Shards for NodeShards {
+impl Stripes for NodeStripes {
     fn visit(&mut self, target: &Target, visit: impl FnMut(&mut HoldTable)) {
         self.tables.visit(target, visit);
     }
@@ -116,7 +116,7 @@ impl Transactions {
         self.has_holds() && (self.is_restoring() || !self.allows_key(Turn::Now(None), key, Mode::Exclusive))
     }
 
-    /// Returns `true` if a key in the shard of `slot` may be held.
+    /// Returns `true` if a key in the stripe of `slot` may be held.
     pub fn has_holds_near(&self, slot: u16) -> bool {
         self.has_holds() && (self.is_restoring() || self.tables.of_slot(slot).1.load(Ordering::SeqCst))
     }
@@ -179,7 +179,7 @@ pub(crate) fn add_holds_of(holds: &mut Holds, entry: &CommandEntry, frame: &Fram
 fn each_use(entry: &CommandEntry, frame: &Frame<'_>, mut visit: impl FnMut(Option<&[u8]>, Mode)) {
     if entry.uses_all_keys() && entry.is(Flags::WRITE) {
         visit(None, Mode::Exclusive);
-    } else if uses_links(entry, frame) || (!entry.uses_all_keys() && needs_all_shards(entry.spec, frame)) {
+    } else if uses_links(entry, frame) || (!entry.uses_all_keys() && needs_all_stripes(entry.spec, frame)) {
         // The command uses keys that it does not name.
         visit(None, hold_mode(entry, false));
     }

@@ -14,7 +14,7 @@ use holdfast_cluster_transactions::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::holds::NodeShards;
+use super::holds::NodeStripes;
 use super::{Tenure, Transactions};
 use crate::Engine;
 use crate::routing::SlotRouting;
@@ -22,7 +22,7 @@ use crate::wait::WaitReason;
 
 #[derive(Debug)]
 pub(super) struct Protocol {
-    primary: Primary<NodeShards>,
+    primary: Primary<NodeStripes>,
     tenure: Tenure,
     /// The receivers of the events, by request number.
     requests: HashMap<u64, mpsc::UnboundedSender<(TransactionId, Event)>>,
@@ -72,12 +72,12 @@ impl Transactions {
             epoch: routing.view().my_node_group().map_or(0, |group| group.epoch),
             incarnation: rand::random(),
         };
-        let shards = NodeShards {
+        let stripes = NodeStripes {
             tables: Arc::clone(&self.tables),
             routing: Arc::clone(routing),
         };
         *protocol = Some(Protocol {
-            primary: Primary::new(group, term, limits, shards, &records),
+            primary: Primary::new(group, term, limits, stripes, &records),
             tenure,
             requests: HashMap::new(),
             drains: HashMap::new(),
@@ -96,14 +96,14 @@ impl Transactions {
     }
 
     /// Passes an input to the state machine, and wakes the task that drives it. Returns `None` if there is no term.
-    pub fn input<R>(&self, give: impl FnOnce(&mut Primary<NodeShards>) -> R) -> Option<R> {
+    pub fn input<R>(&self, give: impl FnOnce(&mut Primary<NodeStripes>) -> R) -> Option<R> {
         let result = self.with_primary(give);
         self.changed.notify();
         result
     }
 
     /// Like [`Self::input`], for the driving task itself and for queries.
-    pub fn with_primary<R>(&self, f: impl FnOnce(&mut Primary<NodeShards>) -> R) -> Option<R> {
+    pub fn with_primary<R>(&self, f: impl FnOnce(&mut Primary<NodeStripes>) -> R) -> Option<R> {
         Some(f(&mut self.protocol.lock().as_mut()?.primary))
     }
 

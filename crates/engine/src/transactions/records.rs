@@ -32,7 +32,7 @@ impl Transactions {
         self.records.lock().iter().count()
     }
 
-    /// Returns the content of the aux field, which is empty if no record is open. All shards must be locked.
+    /// Returns the content of the aux field, which is empty if no record is open. All stripes must be locked.
     pub fn save(&self) -> Vec<u8> {
         let records = self.records.lock();
         records.iter().fold(Vec::new(), |out, record| encode(record, out))
@@ -74,7 +74,7 @@ impl Transactions {
         }
     }
 
-    /// Applies a record that this primary has logged. It must still have a shard locked.
+    /// Applies a record that this primary has logged. It must still have a stripe locked.
     pub(super) fn note_logged(&self, record: Record) {
         self.records.lock().apply(record);
     }

@@ -1,4 +1,4 @@
-//! Runs the commands of a transaction and undoes them before their shards are unlocked. What they would have logged is
+//! Runs the commands of a transaction and undoes them before their stripes are unlocked. What they would have logged is
 //! their *effect*. A commit applies the effects as a replica would, so nothing can refuse it (ADR 0076).
 //!
 //! Must not know: holds, which commands belong to a transaction.
@@ -15,7 +15,7 @@ use holdfast_resp::{Frame, OwnedFrame, Reply, encode_command};
 use holdfast_storage::cold::ColdError;
 use holdfast_storage::data::{OnExpired, WarmError};
 use holdfast_storage::effects::{Effects, KeyEvent};
-use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, Locked, StripeSet};
 
 use super::records;
 use crate::execute::handler::{Capture, HandlerCall};
@@ -60,7 +60,7 @@ pub struct Attempted {
     pub wait: Option<KeyWait>,
 }
 
-/// Locked shards whose changes will be undone.
+/// Locked stripes whose changes will be undone.
 #[derive(Debug)]
 pub struct Tentative<'a, 'k> {
     /// The worker. Commands write to its reply buffer.
@@ -211,7 +211,7 @@ impl Tentative<'_, '_> {
     }
 }
 
-/// Runs a command without changing anything. Returns its result. Its shards must be locked.
+/// Runs a command without changing anything. Returns its result. Its stripes must be locked.
 pub fn probe(w: &mut Worker, locked: &mut Locked<'_>, command: DataCommand<'_>) -> CmdResult {
     let _provisional = Provisional::begin();
     w.command.effects.journal.begin();
@@ -228,7 +228,7 @@ pub fn probe(w: &mut Worker, locked: &mut Locked<'_>, command: DataCommand<'_>) 
     })
 }
 
-/// Returns `true` if a command may remove an element that is promised to a blocked client. Its shards must be locked.
+/// Returns `true` if a command may remove an element that is promised to a blocked client. Its stripes must be locked.
 pub fn would_overtake_waiter(w: &Worker, DataCommand { db, entry, frame }: DataCommand<'_>) -> bool {
     let promises = &w.engine.blocking.promises;
     promises.exist() && promises.delay_ms(db, entry, &frame, w.steady_ms).is_some()
@@ -237,11 +237,11 @@ pub fn would_overtake_waiter(w: &Worker, DataCommand { db, entry, frame }: DataC
 /// Runs a command on an empty keyspace, to learn whether its arguments are valid, or for how long it would block.
 pub fn probe_empty(w: &mut Worker, command: DataCommand<'_>) -> CmdResult {
     let empty = Keyspace::new(w.engine.keyspace.databases(), 1);
-    probe(w, &mut empty.lock(&ShardSet::All), command)
+    probe(w, &mut empty.lock(&StripeSet::All), command)
 }
 
-/// Applies a part of a transaction, and logs it as one block. At least one shard must be locked, and those of all keys.
-/// The caller must call [`execute::react`] after it has unlocked them.
+/// Applies a part of a transaction, and logs it as one block. At least one stripe must be locked, and those of all
+/// keys. The caller must call [`execute::react`] after it has unlocked them.
 ///
 /// # Errors
 /// Fails without any effect if a value cannot be read from disk. The caller must keep the holds, and try again.

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::state::View;
-use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::key_positions::needs_all_stripes;
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_commands::split::used_keys;
 use holdfast_engine::acl;
@@ -84,7 +84,7 @@ impl Entry {
             && !entry.is(Flags::BLOCKING)
             && !entry.may_use_links
             && entry.spec.arity_ok(frame.len())
-            && !needs_all_shards(entry.spec, frame);
+            && !needs_all_stripes(entry.spec, frame);
         // A transaction waits for the disk with its keys locked.
         if view.has_one_owner()
             || !is_plain_client

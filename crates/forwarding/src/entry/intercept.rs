@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_base_notify::Subscription;
 use holdfast_cluster_state::state::View;
-use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::key_positions::needs_all_stripes;
 use holdfast_commands::spec::Merge;
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_commands::split::used_keys;
@@ -635,7 +635,7 @@ fn may_cross_slots(entry: &CommandEntry, frame: &Frame<'_>) -> bool {
     let keys = used_keys(entry.spec, frame, 0, 0);
     entry.spec.group == CommandGroup::Transactions
         || runs_script(entry)
-        || (!keys.is_empty() && needs_all_shards(entry.spec, frame))
+        || (!keys.is_empty() && needs_all_stripes(entry.spec, frame))
         || keys
             .iter()
             .any(|key| key_slot(key.name) != key_slot(keys[0].name))

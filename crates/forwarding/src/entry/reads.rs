@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster_state::state::View;
-use holdfast_commands::key_positions::{key_positions, needs_all_shards};
+use holdfast_commands::key_positions::{key_positions, needs_all_stripes};
 use holdfast_commands::spec::{Flags, Merge, Split};
 use holdfast_commands::split::{key_names, with_keys};
 use holdfast_engine::registry::{CommandEntry, KeyPlan, Run};
@@ -75,7 +75,7 @@ fn only_reads_its_keys(entry: &CommandEntry, frame: &Frame<'_>) -> bool {
         && !entry.is(Flags::BLOCKING)
         && !entry.spec.keys.is_empty()
         && !entry.may_use_links
-        && !needs_all_shards(entry.spec, frame)
+        && !needs_all_stripes(entry.spec, frame)
         // A repeated OBJECT IDLETIME would see the access by a later read whose reply was discarded.
         && !entry.spec.name.starts_with("object|")
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_cluster_transactions::{GroupId, Mode};
-use holdfast_commands::key_positions::{KeyRefs, key_positions, needs_all_shards};
+use holdfast_commands::key_positions::{KeyRefs, key_positions, needs_all_stripes};
 use holdfast_commands::spec::Merge;
 use holdfast_commands::spec::{Flags, Split};
 use holdfast_commands::split::{key_names, used_keys, with_keys};
@@ -203,7 +203,7 @@ impl Attempt<'_> {
                 Combine::Only,
             )));
         };
-        if needs_all_shards(entry.spec, &frame) {
+        if needs_all_stripes(entry.spec, &frame) {
             return Ok(None);
         }
         if places.iter().all(|place| place == first) {

@@ -21,7 +21,7 @@ use holdfast_engine::wait::{Wait, WaitReason};
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{execute, locking};
 use holdfast_resp::{ModuleStyle, OwnedFrame, Proto, Reply};
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 use tokio::sync::mpsc;
 
@@ -66,7 +66,7 @@ impl Participant {
         }
     }
 
-    /// Returns `true` if the term has not ended. The answer holds while a shard is locked.
+    /// Returns `true` if the term has not ended. The answer holds while a stripe is locked.
     pub(super) fn is_current(&self) -> bool {
         self.forwarding.engine.tenure() == Some(self.tenure)
     }
@@ -124,9 +124,9 @@ impl Participant {
                 );
             }
         };
-        let mut shards = self.shards_of(&effects, std::iter::empty());
-        if shards == ShardSet::none() {
-            shards.add((job.id.request % engine.keyspace.shard_count() as u64) as u16);
+        let mut stripes = self.stripes_of(&effects, std::iter::empty());
+        if stripes == StripeSet::none() {
+            stripes.add((job.id.request % engine.keyspace.stripe_count() as u64) as u16);
         }
         let events = part.events.into_iter();
         let mut commit = Commit {
@@ -141,7 +141,7 @@ impl Participant {
         };
         let mut has_warned = false;
         let mut try_commit = |w: &mut Worker| {
-            let mut locked = engine.keyspace.lock(&shards);
+            let mut locked = engine.keyspace.lock(&stripes);
             if !self.is_current() {
                 return Ok(false);
             }
@@ -222,11 +222,11 @@ impl Participant {
         if keys.iter().any(|key| key.db >= engine.keyspace.databases()) {
             return Err("ERR DB index is out of range".to_owned().into());
         }
-        let shards = self.shards_of(replay.iter().chain(calls.iter().flatten()), keys.iter().copied());
+        let stripes = self.stripes_of(replay.iter().chain(calls.iter().flatten()), keys.iter().copied());
         let busy = &engine.scripts.busy;
         let mut locked = engine
             .keyspace
-            .lock_unless(&shards, &busy.flag)
+            .lock_unless(&stripes, &busy.flag)
             .ok_or_else(|| busy.text_now().to_owned())?;
         if !self.is_current() {
             return Err(ReadError::Wait(WaitReason::Cluster.until_woken()));
@@ -428,8 +428,8 @@ impl Participant {
         let flag = self
             .find_client(*client)
             .and_then(|guest| guest.watch_flag.lock().clone());
-        let shard = locked.shard_ref(locked.keyspace().shard_of(key_slot(&key.name)));
-        !flag.is_some_and(|flag| shard.is_watched_by(key.db, &key.name, &flag))
+        let stripe = locked.stripe_ref(locked.keyspace().stripe_of(key_slot(&key.name)));
+        !flag.is_some_and(|flag| stripe.is_watched_by(key.db, &key.name, &flag))
             || locked
                 .stored_expiry_ms(key.db, &key.name)
                 .is_some_and(|at_ms| at_ms <= now_ms)
@@ -471,20 +471,20 @@ impl Participant {
             .collect())
     }
 
-    fn shards_of<'a>(
+    fn stripes_of<'a>(
         &self,
         commands: impl IntoIterator<Item = &'a Decoded>,
         keys: impl Iterator<Item = &'a Key>,
-    ) -> ShardSet {
+    ) -> StripeSet {
         let keyspace = &self.forwarding.engine.keyspace;
-        let mut all: Vec<u16> = keys.map(|key| keyspace.shard_of(key_slot(&key.name))).collect();
+        let mut all: Vec<u16> = keys.map(|key| keyspace.stripe_of(key_slot(&key.name))).collect();
         for DataCommand { entry, frame, .. } in commands.into_iter().map(borrow) {
-            match locking::shards_of(keyspace, entry, &frame) {
-                ShardSet::Some(shards) if !entry.uses_all_keys() => all.extend(shards),
-                ShardSet::Some(_) | ShardSet::All => return ShardSet::All,
+            match locking::stripes_of(keyspace, entry, &frame) {
+                StripeSet::Some(stripes) if !entry.uses_all_keys() => all.extend(stripes),
+                StripeSet::Some(_) | StripeSet::All => return StripeSet::All,
             }
         }
-        ShardSet::of(all.into_iter())
+        StripeSet::of(all.into_iter())
     }
 }
 

@@ -1,5 +1,5 @@
 //! The task that drives the protocol while this node is a primary. It passes messages and ticks to the state machine,
-//! and carries out its actions. Work that needs particular shards runs in tasks of its own.
+//! and carries out its actions. Work that needs particular stripes runs in tasks of its own.
 //!
 //! Must not know: commands, requests.
 
@@ -415,9 +415,9 @@ fn step_of(action: &Action) -> Option<&'static str> {
 /// Logs a record. Returns `false` if this node may not log now.
 fn log(participant: &Participant, record: &Record) -> bool {
     with_worker(|w| {
-        // Any shard keeps a snapshot and a role change from starting.
+        // Any stripe keeps a snapshot and a role change from starting.
         let keyspace = &participant.forwarding.engine.keyspace;
-        let free = (0..keyspace.shard_count() as u16).find_map(|shard| keyspace.try_lock_one(shard));
+        let free = (0..keyspace.stripe_count() as u16).find_map(|stripe| keyspace.try_lock_one(stripe));
         let mut locked = free.unwrap_or_else(|| keyspace.lock_one(0));
         if !participant.is_current() || !participant.may_log() {
             return false;

@@ -4,7 +4,7 @@ use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, RdbItem};
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -32,7 +32,7 @@ impl Watcher for Quiet {
 
 fn filled(count: usize) -> Keyspace {
     let keyspace = Keyspace::new(2, 16);
-    let mut locked = keyspace.lock(&ShardSet::All);
+    let mut locked = keyspace.lock(&StripeSet::All);
     let (mut effects, mut rng) = (Effects::default(), SmallRng::seed_from_u64(1));
     let mut data = Data::new(&mut locked, 0, 1_000, &mut effects, &mut rng);
     for i in 0..count {
@@ -43,7 +43,7 @@ fn filled(count: usize) -> Keyspace {
 }
 
 fn save_to(fs: &dyn Fs, keyspace: &Keyspace) -> Result<u64, SaveError> {
-    let walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot");
+    let walker = Walker::begin(&mut keyspace.lock(&StripeSet::All)).expect("no other snapshot");
     let file = FileWriter::new(true, true, RdbFormat::default(), CLOCKS);
     save(
         fs,
@@ -146,7 +146,7 @@ fn a_save_that_is_stopped_leaves_nothing() {
     }
     let (fs, keyspace) = (MemoryFs::default(), filled(5000));
     fs.create_dir(&PathBuf::from("dir")).unwrap();
-    let walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot");
+    let walker = Walker::begin(&mut keyspace.lock(&StripeSet::All)).expect("no other snapshot");
     let file = FileWriter::new(true, true, RdbFormat::default(), CLOCKS);
     let saved = save(
         &fs,

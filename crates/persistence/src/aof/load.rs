@@ -19,7 +19,7 @@ use holdfast_rdb::file::{MAGIC_BYTES, is_snapshot};
 use holdfast_replication_log::{LogPosition, ReplId};
 use holdfast_resp::Frame;
 use holdfast_storage::effects::Effects;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use super::{Aof, AofState, OpenError, last_line, position, rewrite};
 use crate::loading::{
@@ -147,7 +147,7 @@ pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, 
         && persistence.engine.routing.get().is_some()
     {
         // Continue the offsets under a new replication ID, so that the cluster can compare them.
-        let _all = persistence.engine.keyspace.lock(&ShardSet::All);
+        let _all = persistence.engine.keyspace.lock(&StripeSet::All);
         persistence.engine.log.start_at(offset);
     }
     Ok(end)
@@ -200,7 +200,7 @@ fn log_unlisted(part: &Unnamed) {
     }
 }
 
-/// The caller's lock on all shards, plus a buffer that collects the side effects of commands. The caller processes the
+/// The caller's lock on all stripes, plus a buffer that collects the side effects of commands. The caller processes the
 /// side effects after unlocking.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 
@@ -215,7 +215,7 @@ pub struct AofEnd {
 
 /// Loads the base and incremental files of an AOF directory.
 ///
-/// If the caller has locked all shards, it passes the lock in `held`. Otherwise loading uses several threads.
+/// If the caller has locked all stripes, it passes the lock in `held`. Otherwise loading uses several threads.
 ///
 /// # Errors
 /// See [`StartError`]. Data loaded before the error stays in the keyspace.
@@ -530,7 +530,7 @@ fn part_error(path: &Path, error: AofError) -> StartError {
 }
 
 impl Aof {
-    /// Loads the whole append-only file into an emptied keyspace. The caller holds all shards.
+    /// Loads the whole append-only file into an emptied keyspace. The caller holds all stripes.
     ///
     /// # Errors
     /// Returns an error if the file does not exist or cannot be read.

@@ -3,7 +3,7 @@
 //!
 //! It has three steps:
 //!
-//! - All shards are locked briefly to fix the snapshot point. The writer starts a new incremental file at that point.
+//! - All stripes are locked briefly to fix the snapshot point. The writer starts a new incremental file at that point.
 //! - The data is scanned into a temporary base file, which is then synced.
 //! - The manifest is updated to list the new base and the incremental files after it. The old files are removed.
 
@@ -176,8 +176,8 @@ impl Begun {
 impl Aof {
     /// Waits for the AOF to start after CONFIG SET has enabled it.
     ///
-    /// Calling this function with any lock held can deadlock. The AOF needs all shard locks to start, and a thread that
-    /// holds one of them could be waiting for the caller's lock.
+    /// Calling this function with any lock held can deadlock. The AOF needs all stripe locks to start, and a thread
+    /// that holds one of them could be waiting for the caller's lock.
     ///
     /// # Errors
     /// Returns an error message for the client if the AOF did not start.

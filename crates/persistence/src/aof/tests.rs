@@ -54,14 +54,14 @@ fn rotation_after_stop_is_refused() {
 }
 
 /// Scenario: an AOF rewrite has chosen its snapshot offset, but has not requested a new incremental file yet. At that
-/// moment, a PING for the replicas is appended to the log. The rewrite's shard locks do not prevent this, because
-/// appending a PING needs no shard lock.
+/// moment, a PING for the replicas is appended to the log. The rewrite's stripe locks do not prevent this, because
+/// appending a PING needs no stripe lock.
 #[test]
 fn control_command_at_rotation_adds_no_write_to_the_old_increment() {
     let disk = MemoryFs::new();
     let persistence = start(&disk);
     log_push(&persistence, b"0");
-    let all = persistence.engine.keyspace.lock(&ShardSet::All);
+    let all = persistence.engine.keyspace.lock(&StripeSet::All);
     let (at, selected) = persistence.engine.log.cut();
     persistence.engine.log.append_control(b"*1\r\n$4\r\nPING\r\n");
     persistence.engine.log.notify();

@@ -66,7 +66,7 @@ pub(super) struct Key<'a> {
     pub(super) is_protected: bool,
 }
 
-/// Whether the shards are locked already.
+/// Whether the stripes are locked already.
 pub(super) enum LockMode<'l, 'k> {
     Free,
     Held(&'l mut Locked<'k>),
@@ -163,7 +163,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
         let (mut own, held);
         let locked = match place {
             LockMode::Free => {
-                own = self.target.lock_one(self.target.shard_of(hash.slot));
+                own = self.target.lock_one(self.target.stripe_of(hash.slot));
                 &mut own
             }
             LockMode::Held(locked) => {

@@ -233,7 +233,7 @@ pub fn load_stream(
     }
 }
 
-/// Loads an RDB on the calling thread, which must hold all shards.
+/// Loads an RDB on the calling thread, which must hold all stripes.
 ///
 /// # Errors
 /// Returns the same errors as [`load_stream`].

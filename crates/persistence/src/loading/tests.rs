@@ -8,7 +8,7 @@ use holdfast_replication_log::ReplicationLog;
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use holdfast_storage::snapshot::{WalkProgress, Walker};
 use holdfast_storage::types::list::{List, ListLimits};
 use holdfast_storage::value::Value;
@@ -37,7 +37,7 @@ fn options(threads: usize) -> LoadOptions {
 }
 
 fn with_data<R>(keyspace: &Keyspace, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
-    let (mut locked, mut effects) = (keyspace.lock(&ShardSet::All), Effects::default());
+    let (mut locked, mut effects) = (keyspace.lock(&StripeSet::All), Effects::default());
     let mut rng = SmallRng::seed_from_u64(1);
     f(&mut Data::new(&mut locked, 0, NOW_MS, &mut effects, &mut rng))
 }
@@ -81,7 +81,7 @@ fn file(keyspace: &Keyspace) -> Vec<u8> {
     file.aux("aof-base", b"1");
     file.aux("unheard-of", b"x");
     file.function(b"#!lua name=a\n");
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).unwrap();
+    let mut walker = Walker::begin(&mut keyspace.lock(&StripeSet::All)).unwrap();
     while walker.step(&mut file) == Ok(WalkProgress::More) {}
     file.finish();
     file.drain(<[u8]>::to_vec)
@@ -90,8 +90,8 @@ fn file(keyspace: &Keyspace) -> Vec<u8> {
 /// Returns all keys and their contents, sorted.
 fn contents(keyspace: &Keyspace) -> Vec<String> {
     let mut all = Vec::new();
-    for (_, shard) in keyspace.lock(&ShardSet::All).each() {
-        for (db, content) in shard.dbs.iter().enumerate() {
+    for (_, stripe) in keyspace.lock(&StripeSet::All).each() {
+        for (db, content) in stripe.dbs.iter().enumerate() {
             all.extend(content.table.iter().map(|entry| {
                 let payload = holdfast_rdb::payload::dump(entry.value(), false, holdfast_rdb::Dialect::Redis);
                 let key = entry.key().escape_ascii();
@@ -318,7 +318,7 @@ fn graphs_after_the_keys_are_kept_unless_they_need_too_much_memory() {
                 ..options(1)
             },
         );
-        let (locked, progress) = (&mut keyspace.lock(&ShardSet::All), LoadProgress::new(NOW_MS, 0));
+        let (locked, progress) = (&mut keyspace.lock(&StripeSet::All), LoadProgress::new(NOW_MS, 0));
         let loaded = load_locked(&bytes[..], locked, &mut Effects::default(), &options, &progress);
         assert_eq!(loaded.unwrap().graphs, expected);
     }

@@ -1,6 +1,6 @@
-//! A staging buffer for values that will be written to a file. While a shard is locked, its values are just copied into
-//! this buffer. They are encoded after the lock is released. This keeps the lock time short, because copying a string
-//! is ten times faster than compressing it.
+//! A staging buffer for values that will be written to a file. While a stripe is locked, its values are just copied
+//! into this buffer. They are encoded after the lock is released. This keeps the lock time short, because copying a
+//! string is ten times faster than compressing it.
 //!
 //! Must not know: the file.
 

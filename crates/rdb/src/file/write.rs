@@ -206,7 +206,7 @@ impl FileWriter {
         self.keys
     }
 
-    /// Encodes the staged keys. This is deferred until the shard locks are released.
+    /// Encodes the staged keys. This is deferred until the stripe locks are released.
     fn encode_staged(&mut self) {
         if self.stage.is_empty() {
             return;

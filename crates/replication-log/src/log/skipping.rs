@@ -1,7 +1,7 @@
 //! Lets writers skip the replication log until it is first needed, so that they neither copy nor share anything.
 //!
-//! No reader misses a write. A writer decides whether to skip the log while holding its shard locks. The log's first
-//! reader starts from a snapshot. That snapshot begins with all shards locked and with skipping turned off. Each write
+//! No reader misses a write. A writer decides whether to skip the log while holding its stripe locks. The log's first
+//! reader starts from a snapshot. That snapshot begins with all stripes locked and with skipping turned off. Each write
 //! is therefore either in the snapshot, or logged after the snapshot began.
 
 use std::sync::atomic::Ordering::{Acquire, Release};

@@ -99,7 +99,7 @@ impl UnappliedWriter<'_> {
 }
 
 impl UnappliedPause<'_> {
-    /// Blocks until the whole log has been applied. The caller must hold no shard locks.
+    /// Blocks until the whole log has been applied. The caller must hold no stripe locks.
     pub fn wait_until_applied(&self) {
         self.0
             .emptied

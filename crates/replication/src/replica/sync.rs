@@ -21,7 +21,7 @@ use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, Loaded
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication_log::ReplId;
 use holdfast_replication_log::replica::PayloadHeader;
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 
 use super::socket::{LinkError, Socket};
 use super::spool::Spool;
@@ -172,7 +172,7 @@ impl FullSync<'_> {
         let claim = persistence
             .snapshots
             .claim_unless(Purpose::FullSync, QueuePosition::First, || link.is_stopped());
-        let locked = replication.engine.keyspace.lock(&ShardSet::All);
+        let locked = replication.engine.keyspace.lock(&StripeSet::All);
         if claim.is_none() || link.is_stopped() {
             return Err(LinkError::Stopped);
         }
@@ -215,7 +215,7 @@ impl FullSync<'_> {
         let claim = persistence
             .snapshots
             .claim_unless(Purpose::FullSync, QueuePosition::First, is_obsolete);
-        let locked = engine.keyspace.lock(&ShardSet::All);
+        let locked = engine.keyspace.lock(&StripeSet::All);
         if claim.is_none() || is_obsolete() {
             return Err(LinkError::Stopped);
         }

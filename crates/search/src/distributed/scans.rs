@@ -14,7 +14,7 @@ use super::tasks::{NodeTask, NodeWork, encode};
 use super::{AskTerms, NodeScope, reply_later};
 use crate::service::SearchService;
 
-/// Computes this node's result for a request, or the error reply. It may block, and is called without shard locks.
+/// Computes this node's result for a request, or the error reply. It may block, and is called without stripe locks.
 pub(crate) type KeyScanner = fn(&Engine, &[u8], &NodeScope) -> Result<Vec<u8>, String>;
 
 impl SearchService {

@@ -162,7 +162,7 @@ pub(super) fn decode_all<T: DeserializeOwned>(results: Vec<Bytes>) -> Result<Vec
 
 impl SearchService {
     /// Runs this node's part of a cluster-wide command, and returns the encoded result, which is charged to the query
-    /// budget until it is dropped. This call blocks, and the calling thread must not hold a shard lock.
+    /// budget until it is dropped. This call blocks, and the calling thread must not hold a stripe lock.
     ///
     /// # Errors
     /// See [`NodeRefusal`].
@@ -174,7 +174,7 @@ impl SearchService {
             return Ok(Bytes::from_owner(self.query_memory.hold(result)));
         }
         let catalog = if matches!(task.work, NodeWork::Progress) {
-            self.catalog() // a replica that loads its data may hold all shards
+            self.catalog() // a replica that loads its data may hold all stripes
         } else {
             self.keeper.settled_catalog(&self.engine)?
         };

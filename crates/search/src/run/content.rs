@@ -22,7 +22,7 @@ use super::tree::positive_terms;
 /// Maximum number of terms that `matched_terms()` returns, as in Redis.
 const MAX_MATCHED_TERMS: usize = 100;
 
-/// A key's value and its indexed fields, borrowed while its shard is locked.
+/// A key's value and its indexed fields, borrowed while its stripe is locked.
 #[derive(Clone, Copy)]
 pub(super) struct LockedDocument<'a, 'd> {
     pub value: ValueRef<'a>,

@@ -67,7 +67,7 @@ pub enum QueryError {
          for their old values"
     )]
     OldValueMemory(u64),
-    /// A key of this shard has changed, and its old value was not kept. The query must run again.
+    /// A key of this stripe has changed, and its old value was not kept. The query must run again.
     #[error("A key has changed during the query")]
     KeyChanged(u16),
     /// The index was dropped or redefined, its alias has moved, or its database was replaced. The command must look up
@@ -92,7 +92,7 @@ pub enum QueryError {
     /// A node's partial result does not match the request.
     #[error("Another node sent an invalid result")]
     InvalidPartial,
-    /// A script holds a shard that the query needs. The text is the BUSY error.
+    /// A script holds a stripe that the query needs. The text is the BUSY error.
     #[error("{0}")]
     Busy(&'static str),
     /// The query ran out of time.

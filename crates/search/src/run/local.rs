@@ -1,6 +1,6 @@
 //! Runs the steps of a query that need this node's data: searching the index, and loading the hits from the keyspace.
 //!
-//! A query closes its view of the index before it locks a shard (ADR 0067). Loading neither updates access
+//! A query closes its view of the index before it locks a stripe (ADR 0067). Loading neither updates access
 //! times nor counts keyspace hits, and it deletes no expired keys.
 //!
 //! Must not know: sessions, replies, any single command.
@@ -35,11 +35,11 @@ use crate::SearchService;
 use crate::catalog::SearchCatalog;
 use crate::history::KeyHistory;
 use crate::live::{INDEXED_DB, LiveIndex, find_entry};
-use crate::service::CATALOG_SHARD;
+use crate::service::CATALOG_STRIPE;
 
 /// Number of hits per batch, for queries that process rows in batches instead of keeping them all.
 pub(super) const LOAD_BATCH: usize = 1024;
-/// Maximum number of keys to read per acquisition of a shard's lock.
+/// Maximum number of keys to read per acquisition of a stripe's lock.
 const KEYS_PER_LOCK: usize = 8;
 
 /// The explanation of each key's score.
@@ -50,7 +50,7 @@ type Explanations = BTreeMap<Vec<u8>, ScoreExplanation>;
 pub struct QueryScope<'a, 'k> {
     /// The server's data and indexes.
     pub service: &'a SearchService,
-    /// The locks on all shards, inside a transaction or a script. If `None`, the thread must hold no shard lock.
+    /// The locks on all stripes, inside a transaction or a script. If `None`, the thread must hold no stripe lock.
     pub locked: Option<&'a Locked<'k>>,
     /// The Unix time in ms at which keys are tested for expiry.
     pub now_ms: i64,
@@ -89,7 +89,7 @@ pub(super) struct LocalRun<'a, 'k> {
     view: Option<IndexView<'a>>,
     /// True once the first view has been opened. Keys are loaded as they were in that view.
     has_had_view: bool,
-    /// `None` if the query reads no keys, or holds all shards.
+    /// `None` if the query reads no keys, or holds all stripes.
     history: Option<&'a KeyHistory<'a>>,
 }
 
@@ -142,7 +142,7 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         loop {
             let mut before = partial_commits.load(SeqCst);
             if before % 2 == 1 {
-                let _transaction_has_ended = lock_shard(&self.scope.service.engine, CATALOG_SHARD)?;
+                let _transaction_has_ended = lock_stripe(&self.scope.service.engine, CATALOG_STRIPE)?;
                 before = partial_commits.load(SeqCst).next_multiple_of(2);
                 partial_commits.store(before, SeqCst);
             }
@@ -206,7 +206,7 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         hits: &mut [SearchHit],
     ) -> Result<Vec<Option<DocumentRow>>, QueryError> {
         let started = Instant::now();
-        // A writer may wait for the view while it holds a shard.
+        // A writer may wait for the view while it holds a stripe.
         self.view = None;
         let builder = RowBuilder {
             layout,
@@ -283,7 +283,7 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             .absorb_timeout(result.map_err(Into::into), self.settings)
     }
 
-    /// Builds the rows that require reading the keyspace, shard by shard, and passes each to `emit` with its hit's
+    /// Builds the rows that require reading the keyspace, stripe by stripe, and passes each to `emit` with its hit's
     /// position.
     fn load_keys(
         &self,
@@ -296,18 +296,18 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         let keyspace = &engine.keyspace;
         let locate = |(position, hit): (usize, &SearchHit)| {
             let hash = keyspace.hash(&hit.key);
-            (keyspace.shard_of(hash.slot), position, hash)
+            (keyspace.stripe_of(hash.slot), position, hash)
         };
         let needing_keys = hits
             .iter()
             .enumerate()
             .filter(|(_, hit)| builder.layout.reads_key(hit));
         let mut places: Vec<_> = needing_keys.map(locate).collect();
-        places.sort_unstable_by_key(|&(shard, ..)| shard);
+        places.sort_unstable_by_key(|&(stripe, ..)| stripe);
         let may_read_ahead = self.scope.locked.is_none() && engine.cold.tier.has_disk();
         let (mut loaded, mut read_to, mut _reads) = (0, 0, Vec::new());
-        let shards = places.chunk_by(|a, b| a.0 == b.0);
-        for group in shards.flat_map(|places| places.chunks(KEYS_PER_LOCK)) {
+        let stripes = places.chunk_by(|a, b| a.0 == b.0);
+        for group in stripes.flat_map(|places| places.chunks(KEYS_PER_LOCK)) {
             if may_read_ahead && loaded + group.len() > read_to {
                 let mut keys = places[loaded..]
                     .iter()
@@ -325,7 +325,7 @@ impl<'a, 'k> LocalRun<'a, 'k> {
             if let Some(locked) = self.scope.locked {
                 load_group(locked)?;
             } else {
-                let locked = lock_shard(engine, group[0].0)?;
+                let locked = lock_stripe(engine, group[0].0)?;
                 // The history of a dropped index is incomplete.
                 if self.live.is_dropped() {
                     return Err(QueryError::IndexReplaced);
@@ -347,7 +347,7 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         // Check the deadline for every key, because reading a document can be slow even if its row is small.
         self.allowance.check_time()?;
         let old_entry = match self.history {
-            Some(history) => history.old_entry(&hit.key, locked.keyspace().shard_of(hash.slot))?,
+            Some(history) => history.old_entry(&hit.key, locked.keyspace().stripe_of(hash.slot))?,
             None => None,
         };
         let old_entry = old_entry.as_ref().map(|entry| entry.lock());
@@ -389,8 +389,8 @@ impl<'a, 'k> LocalRun<'a, 'k> {
     }
 }
 
-/// Locks a shard for a query. Fails if a script that holds it exceeds its time limit.
-pub(crate) fn lock_shard(engine: &Engine, shard: u16) -> Result<Locked<'_>, QueryError> {
+/// Locks a stripe for a query. Fails if a script that holds it exceeds its time limit.
+pub(crate) fn lock_stripe(engine: &Engine, stripe: u16) -> Result<Locked<'_>, QueryError> {
     let busy = &engine.scripts.busy;
-    (engine.keyspace.lock_one_unless(shard, &busy.flag)).ok_or_else(|| QueryError::Busy(busy.text_now()))
+    (engine.keyspace.lock_one_unless(stripe, &busy.flag)).ok_or_else(|| QueryError::Busy(busy.text_now()))
 }

@@ -221,10 +221,10 @@ impl QueryRequest {
                 &self.settings,
                 history.as_ref(),
             ));
-            let Err(QueryError::KeyChanged(shard)) = result else {
+            let Err(QueryError::KeyChanged(stripe)) = result else {
                 break result;
             };
-            service.keeper.observer.start(&service.engine, shard)?;
+            service.keeper.observer.start(&service.engine, stripe)?;
         };
         meter::drop_unmetered(history);
         result

@@ -15,7 +15,7 @@ use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult, S
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use crate::server::Server;
 
@@ -33,7 +33,7 @@ pub struct Call<'a, 'k> {
     pub w: &'a mut Worker,
     /// The registry entry of the command or subcommand that is running.
     pub entry: &'static CommandEntry,
-    /// The locks on all shards, when running inside EXEC.
+    /// The locks on all stripes, when running inside EXEC.
     pub locked: Option<&'a mut Locked<'k>>,
 }
 
@@ -70,7 +70,7 @@ impl<'a, 'k> Call<'a, 'k> {
     }
 
     /// Returns a `Flow` that runs this command later if several threads are waiting for slow commands. A handler that
-    /// visits every shard calls this first, so that it does not occupy the remaining threads.
+    /// visits every stripe calls this first, so that it does not occupy the remaining threads.
     pub fn defer_while_congested(&mut self) -> Option<Flow> {
         /// After this time, the command waits for the locks, so that a series of slow commands cannot starve it.
         const MAX_DEFERRAL: std::time::Duration = std::time::Duration::from_secs(30);
@@ -106,18 +106,18 @@ impl<'a, 'k> Call<'a, 'k> {
         }
     }
 
-    /// Runs `f` with every shard locked.
+    /// Runs `f` with every stripe locked.
     pub fn with_all<R>(&mut self, f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
-        self.with_shards(&ShardSet::All, f)
+        self.with_stripes(&StripeSet::All, f)
     }
 
-    /// Runs `f` with the shard of `key` locked.
+    /// Runs `f` with the stripe of `key` locked.
     pub fn with_key<R>(&mut self, key: &[u8], f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
         let keyspace = &self.server.engine.keyspace;
-        let mut shards = ShardSet::none();
-        shards.add(keyspace.shard_of(keyspace.hash(key).slot));
+        let mut stripes = StripeSet::none();
+        stripes.add(keyspace.stripe_of(keyspace.hash(key).slot));
         let is_read = self.entry.is(Flags::READONLY);
-        self.with_shards(&shards, |locked, w| {
+        self.with_stripes(&stripes, |locked, w| {
             let result = f(locked, w);
             if is_read {
                 execute::track_keys(w, std::iter::once(key));
@@ -126,13 +126,13 @@ impl<'a, 'k> Call<'a, 'k> {
         })
     }
 
-    /// See [`ServerRequest::with_shards`].
-    pub fn with_shards<R>(
+    /// See [`ServerRequest::with_stripes`].
+    pub fn with_stripes<R>(
         &mut self,
-        shards: &ShardSet,
+        stripes: &StripeSet,
         f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R,
     ) -> R {
-        self.request().with_shards(shards, f)
+        self.request().with_stripes(stripes, f)
     }
 }
 

@@ -33,7 +33,7 @@ use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use job::{ClusterCommand, ClusterReply, reads};
 
-/// The commands that need the session or the shards.
+/// The commands that need the session or the stripes.
 pub const COMMANDS: &[&ServerCommand] = &[
     &ASKING,
     &CLUSTER,

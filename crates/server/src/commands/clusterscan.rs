@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The scan proceeds in ranges of consecutive slots that belong to one node. A range starts at the tag's slot and ends
-//! at slot `last`. The shards that hold these slots are scanned in order, and `step` counts the finished shards.
+//! at slot `last`. The stripes that hold these slots are scanned in order, and `step` counts the finished stripes.
 //!
 //! If a slot moves to another node during the scan, the current range ends just before that slot. The next range starts
 //! at that slot, on the new owner.
@@ -74,9 +74,9 @@ struct Cursor {
     /// The first slot of the range being scanned. The cursor's text contains a hash tag for this slot, so that clients
     /// send the next call to the slot's owner.
     slot: u16,
-    /// The cursor within the current shard's table.
+    /// The cursor within the current stripe's table.
     within: u64,
-    /// Number of shards already scanned for this range.
+    /// Number of stripes already scanned for this range.
     step: u16,
     /// The last slot of the range.
     last: u16,
@@ -205,17 +205,17 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     let (session, w) = (&*call.session, &mut *call.w);
     let mut visit = |walk: &mut Walk<'_>, locked: &mut Locked<'_>| {
-        // Check the routing again with the shard locked. The slot cannot be removed from this node while the lock is
+        // Check the routing again with the stripe locked. The slot cannot be removed from this node while the lock is
         // held.
         slots::locked_command(session, w, entry, &frame, locked)
             .map_err(|redirect| ServerError(redirect.text()))?;
         walk.visit(&cluster.view(), locked, &mut keys)
     };
     let next = loop {
-        let shard = server.engine.keyspace.shard_of(walk.at.slot + walk.at.step);
+        let stripe = server.engine.keyspace.stripe_of(walk.at.slot + walk.at.step);
         let visited = match call.locked.as_deref_mut() {
             Some(locked) => visit(&mut walk, locked),
-            None => visit(&mut walk, &mut server.engine.keyspace.lock_one(shard)),
+            None => visit(&mut walk, &mut server.engine.keyspace.lock_one(stripe)),
         };
         match visited {
             Ok(Visited::More) => {}
@@ -256,16 +256,16 @@ struct Walk<'a> {
     steps: usize,
 }
 
-/// What CLUSTERSCAN does after it has scanned a shard.
+/// What CLUSTERSCAN does after it has scanned a stripe.
 enum Visited {
-    /// Continue with the next shard.
+    /// Continue with the next stripe.
     More,
     /// Reply with this cursor, which is `None` if the scan is complete.
     Enough(Option<Cursor>),
 }
 
 impl Walk<'_> {
-    /// Scans the shard that the cursor points to. The caller must lock that shard, and check that this node owns the
+    /// Scans the stripe that the cursor points to. The caller must lock that stripe, and check that this node owns the
     /// first slot being scanned.
     fn visit(
         &mut self,
@@ -289,18 +289,18 @@ impl Walk<'_> {
         }
         let served = (self.at.slot..=self.at.last).take_while(|slot| has_all_slot_keys(view, *slot));
         self.at.last = served.last().unwrap_or(self.at.slot);
-        let shards = (self.at.last - self.at.slot + 1).min(self.keyspace.shard_count() as u16);
-        while self.at.step < shards {
-            let shard = self.keyspace.shard_of(self.at.slot + self.at.step);
-            if !locked.holds(shard) {
+        let stripes = (self.at.last - self.at.slot + 1).min(self.keyspace.stripe_count() as u16);
+        while self.at.step < stripes {
+            let stripe = self.keyspace.stripe_of(self.at.slot + self.at.step);
+            if !locked.holds(stripe) {
                 return Ok(Visited::More);
             }
-            self.scan_shard(shard, locked, keys);
+            self.scan_stripe(stripe, locked, keys);
             if self.at.within != 0 || self.found >= self.options.count || self.steps == 0 {
                 break;
             }
         }
-        if self.at.step < shards {
+        if self.at.step < stripes {
             return Ok(Visited::Enough(Some(self.at)));
         }
         let next = self.at.last + 1;
@@ -308,9 +308,9 @@ impl Walk<'_> {
         Ok(Visited::Enough((!ends).then(|| Cursor::begin(next))))
     }
 
-    /// Continues scanning a shard. Stops at the end of the shard, or when this call reaches its key or bucket limit.
-    fn scan_shard(&mut self, shard: u16, locked: &Locked<'_>, keys: &mut Reply) {
-        let table = &locked.shard_ref(shard).dbs[self.db].table;
+    /// Continues scanning a stripe. Stops at the end of the stripe, or when this call reaches its key or bucket limit.
+    fn scan_stripe(&mut self, stripe: u16, locked: &Locked<'_>, keys: &mut Reply) {
+        let table = &locked.stripe_ref(stripe).dbs[self.db].table;
         let (options, now_ms, row) = (self.options, self.now_ms, self.at.slot..=self.at.last);
         while !table.is_empty() && self.steps > 0 && self.found < options.count {
             let found = &mut self.found;

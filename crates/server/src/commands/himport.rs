@@ -33,7 +33,7 @@ const DISCARD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "himport|discard",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, NO_MULTI, NOT_FORWARDED, NO_SHARDS),
+        flags: flags!(Flags: NOSCRIPT, NO_MULTI, NOT_FORWARDED, NO_STRIPES),
         acl: flags!(Acl: HASH),
         group: CommandGroup::Hash,
         since: "8.10.0",
@@ -50,7 +50,7 @@ const DISCARDALL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "himport|discardall",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, NO_MULTI, NOT_FORWARDED, NO_SHARDS),
+        flags: flags!(Flags: NOSCRIPT, NO_MULTI, NOT_FORWARDED, NO_STRIPES),
         acl: flags!(Acl: HASH),
         group: CommandGroup::Hash,
         since: "8.10.0",
@@ -66,7 +66,7 @@ const HELP: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "himport|help",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE, NO_SHARDS),
+        flags: flags!(Flags: LOADING, STALE, NO_STRIPES),
         acl: flags!(Acl: HASH),
         group: CommandGroup::Hash,
         since: "8.10.0",
@@ -82,7 +82,7 @@ const PREPARE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "himport|prepare",
         arity: -4,
-        flags: flags!(Flags: NOSCRIPT, NO_MULTI, NOT_FORWARDED, NO_SHARDS),
+        flags: flags!(Flags: NOSCRIPT, NO_MULTI, NOT_FORWARDED, NO_STRIPES),
         acl: flags!(Acl: HASH),
         group: CommandGroup::Hash,
         since: "8.10.0",

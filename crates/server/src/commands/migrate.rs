@@ -3,7 +3,7 @@
 //! Redis blocks the whole server until the target replies. Holdfast normally blocks only the calling client. Inside
 //! EXEC, it blocks the whole server as Redis does.
 //!
-//! The keys are serialized while their shards are locked. Clients can still use the keys on this server during the
+//! The keys are serialized while their stripes are locked. Clients can still use the keys on this server during the
 //! transfer, even if the slot is migrating. If a key is modified during the transfer, it is sent again. If a key is
 //! deleted during the transfer, it is also deleted on the target. No acknowledged write is lost.
 //!
@@ -37,7 +37,7 @@ use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
 use holdfast_storage::cold::ColdRef;
 use holdfast_storage::data::WarmError;
-use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 use rustls::ClientConfig;
 
@@ -206,17 +206,17 @@ impl MigrateRequest {
         Ok(required.transpose()?.unwrap_or(0))
     }
 
-    fn shards(&self, keyspace: &Keyspace) -> ShardSet {
-        let mut shards = ShardSet::none();
+    fn stripes(&self, keyspace: &Keyspace) -> StripeSet {
+        let mut stripes = StripeSet::none();
         for key in &self.keys {
-            shards.add(shard_of(keyspace, key));
+            stripes.add(stripe_of(keyspace, key));
         }
-        shards
+        stripes
     }
 
-    /// Checks that this server is still responsible for the keys. Their shards must be locked.
+    /// Checks that this server is still responsible for the keys. Their stripes must be locked.
     ///
-    /// While the shards were unlocked, this server may have become a replica or lost the slot. In that case the
+    /// While the stripes were unlocked, this server may have become a replica or lost the slot. In that case the
     /// migration must stop, because clients may already have modified the keys on the target.
     fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
         if engine.is_read_only() {
@@ -236,8 +236,8 @@ impl MigrateRequest {
     }
 }
 
-fn shard_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
-    keyspace.shard_of(keyspace.hash(key).slot)
+fn stripe_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
+    keyspace.stripe_of(keyspace.hash(key).slot)
 }
 
 /// Returns the TLS configuration for the connection to the target, or `None` for plain TCP. As in Redis, `tls-cluster`
@@ -295,21 +295,21 @@ fn no_key(reply: &mut Reply) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Checks that the keys may be migrated and serializes those that exist. Their shards must be locked.
+/// Checks that the keys may be migrated and serializes those that exist. Their stripes must be locked.
 fn check_and_serialize(
     plan: &MigrateRequest,
     locked: &mut Locked<'_>,
     w: &mut Worker,
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
-    let shard = |key| locked.shard_ref(shard_of(locked.keyspace(), key));
+    let stripe = |key| locked.stripe_ref(stripe_of(locked.keyspace(), key));
     // Refuse to move a key that an earlier MIGRATE is still sending. Moving the key would remove it from this server.
     // The earlier MIGRATE would conclude that a client had deleted the key, and would delete the copy that it had sent.
     if !plan.copy
         && plan
             .keys
             .iter()
-            .any(|key| shard(key).in_transit(plan.from_db, key))
+            .any(|key| stripe(key).in_transit(plan.from_db, key))
     {
         return Err(MigrateError::Travels);
     }
@@ -325,7 +325,7 @@ fn check_and_serialize(
     Ok(dumps)
 }
 
-/// Serializes the current values of the keys. Their shards must be locked.
+/// Serializes the current values of the keys. Their stripes must be locked.
 fn pack(
     plan: &MigrateRequest,
     keys: &[Box<[u8]>],
@@ -478,7 +478,7 @@ impl BackgroundMigrate {
         let mut locked = server
             .engine
             .keyspace
-            .lock(&transfer.plan.shards(&server.engine.keyspace));
+            .lock(&transfer.plan.stripes(&server.engine.keyspace));
         let dumps = check_and_serialize(&transfer.plan, &mut locked, w)?;
         transfer.begin_transfer(dumps, &mut locked);
         drop(locked);
@@ -489,8 +489,8 @@ impl BackgroundMigrate {
     fn begin_transfer(&mut self, dumps: Vec<DumpedKey>, locked: &mut Locked<'_>) {
         self.dumps = dumps;
         for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
-            let shard = shard_of(&self.server.engine.keyspace, &dump.key);
-            locked.shard(shard).begin_transfer(self.plan.from_db, &dump.key);
+            let stripe = stripe_of(&self.server.engine.keyspace, &dump.key);
+            locked.stripe(stripe).begin_transfer(self.plan.from_db, &dump.key);
         }
     }
 
@@ -562,14 +562,14 @@ impl BackgroundMigrate {
         let mut locked = server
             .engine
             .keyspace
-            .lock(&self.plan.shards(&server.engine.keyspace));
+            .lock(&self.plan.stripes(&server.engine.keyspace));
         let sent = std::mem::take(&mut self.dumps);
         // A key that has changed or is held must be sent again.
         let removable: Vec<Option<Removable<'_>>> = sent
             .iter()
             .map(|dump| {
-                let shard = shard_of(&server.engine.keyspace, &dump.key);
-                match locked.shard(shard).end_transfer(db, &dump.key) {
+                let stripe = stripe_of(&server.engine.keyspace, &dump.key);
+                match locked.stripe(stripe).end_transfer(db, &dump.key) {
                     true => None,
                     false => Removable::check(&server.engine, &locked, &dump.key),
                 }
@@ -601,9 +601,9 @@ impl Drop for BackgroundMigrate {
     /// Marks the keys as no longer being migrated, whether or not MIGRATE succeeded.
     fn drop(&mut self) {
         for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
-            let shard = shard_of(&self.server.engine.keyspace, &dump.key);
-            let mut locked = self.server.engine.keyspace.lock_one(shard);
-            locked.shard(shard).end_transfer(self.plan.from_db, &dump.key);
+            let stripe = stripe_of(&self.server.engine.keyspace, &dump.key);
+            let mut locked = self.server.engine.keyspace.lock_one(stripe);
+            locked.stripe(stripe).end_transfer(self.plan.from_db, &dump.key);
         }
     }
 }

@@ -49,7 +49,7 @@ const TIME: ServerCommand = ServerCommand {
         name: "time",
         arity: 1,
         scope: Scope::AnyPrimary,
-        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE, NO_SHARDS),
+        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE, NO_STRIPES),
         group: CommandGroup::Server,
         since: "2.6.0",
         summary: "Returns the server's clock.",

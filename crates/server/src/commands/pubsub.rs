@@ -103,7 +103,7 @@ const PUBLISH: ServerCommand = ServerCommand {
         name: "publish",
         arity: 3,
         scope: Scope::AnyPrimary,
-        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, NO_SHARDS),
+        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, NO_STRIPES),
         channels: ChannelArgs::First,
         group: CommandGroup::Pubsub,
         since: "2.0.0",

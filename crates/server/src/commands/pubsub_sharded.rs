@@ -81,7 +81,7 @@ const SPUBLISH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "spublish",
         arity: 3,
-        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, SHARDED_PUBSUB, NO_SHARDS),
+        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, SHARDED_PUBSUB, NO_STRIPES),
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
         channels: ChannelArgs::First,
         group: CommandGroup::Pubsub,

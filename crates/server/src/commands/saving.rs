@@ -151,7 +151,7 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(ServerError::new(IN_PROGRESS));
     }
     let claim = if call.locked.is_some() {
-        None // a snapshot cannot start while the caller holds shard locks
+        None // a snapshot cannot start while the caller holds stripe locks
     } else {
         server.persistence.snapshots.claim(Purpose::BackgroundSave)
     };
@@ -199,7 +199,7 @@ fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         ));
     }
     let claim = match call.locked {
-        Some(_) => None, // a snapshot cannot start while the caller holds shard locks
+        Some(_) => None, // a snapshot cannot start while the caller holds stripe locks
         None => server.persistence.snapshots.claim(Purpose::Rewrite),
     };
     match claim {

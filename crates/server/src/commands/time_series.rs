@@ -14,7 +14,7 @@ use holdfast_engine::session::Flow;
 use holdfast_engine::{Engine, acl};
 use holdfast_resp::OwnedFrame;
 use holdfast_search::NodeScope;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 use holdfast_type_time_series::{self as series, FoundSeries, ScanScope, SeriesQuery};
 use serde::{Deserialize, Serialize};
 
@@ -159,12 +159,12 @@ impl LocalScan<'_> {
         memory: &WorkingMemory,
     ) -> Result<Vec<FoundSeries>, CmdError> {
         let (keyspace, busy) = (&engine.keyspace, &engine.scripts.busy);
-        let lock = |shards: &ShardSet| {
+        let lock = |stripes: &StripeSet| {
             if node.is_some_and(NodeScope::is_abandoned) {
                 return Err(CmdError::msg("ERR The query was cancelled"));
             }
             keyspace
-                .lock_unless(shards, &busy.flag)
+                .lock_unless(stripes, &busy.flag)
                 .ok_or_else(|| CmdError::msg(busy.text_now()))
         };
         let scope = ScanScope {

@@ -1,6 +1,6 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 //!
-//! EXEC locks the shards of all queued commands together, so no client sees a partial transaction. Its effects become
+//! EXEC locks the stripes of all queued commands together, so no client sees a partial transaction. Its effects become
 //! one MULTI block in the replication log.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use holdfast_engine::session::{Flow, Multi};
 use holdfast_engine::transactions::tentative;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::{Frame, ReplyMark};
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster};
 use crate::commands::Action;
@@ -104,7 +104,7 @@ const UNWATCH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "unwatch",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NO_SHARDS, NOT_FORWARDED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NO_STRIPES, NOT_FORWARDED),
         acl: flags!(Acl: TRANSACTION),
         group: CommandGroup::Transactions,
         since: "2.2.0",
@@ -172,11 +172,11 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .any(|(entry, _)| entry.is(Flags::CHANGES_DELIVERY));
     let begin = call.w.reply.len();
     {
-        let shards = transaction_shards(call, &multi);
+        let stripes = transaction_stripes(call, &multi);
         let Some(mut locked) = server
             .engine
             .keyspace
-            .lock_unless(&shards, &server.engine.scripts.busy.flag)
+            .lock_unless(&stripes, &server.engine.scripts.busy.flag)
         else {
             call.session.discard();
             return Err(ServerError(format!(
@@ -389,19 +389,19 @@ impl Savepoint {
     }
 }
 
-/// Returns the shards needed by the queued commands and the watched keys.
-fn transaction_shards(call: &Call<'_, '_>, multi: &Multi) -> ShardSet {
+/// Returns the stripes needed by the queued commands and the watched keys.
+fn transaction_stripes(call: &Call<'_, '_>, multi: &Multi) -> StripeSet {
     let keyspace = &call.server.engine.keyspace;
     // The links are not known yet, because the transaction itself can create them.
     let uses_links = multi.queue.iter().any(|(entry, owned)| {
         entry.may_use_links && (owned.frame()).is_some_and(|frame| entry.spec.links.applies(frame.iter()))
     });
     if uses_links {
-        return ShardSet::All;
+        return StripeSet::All;
     }
-    let mut all = ShardSet::none();
+    let mut all = StripeSet::none();
     for (_, key) in call.session.watching.keys.keys() {
-        all.add(keyspace.shard_of(keyspace.hash(key).slot));
+        all.add(keyspace.stripe_of(keyspace.hash(key).slot));
     }
-    locking::add_shards_of_queue(keyspace, &multi.queue, all)
+    locking::add_stripes_of_queue(keyspace, &multi.queue, all)
 }

@@ -6,7 +6,7 @@ use holdfast_engine::client::{ClientClass, flag};
 use holdfast_engine::memory::{self, AllocatorStats};
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
-use holdfast_storage::keyspace::{Keyspace, Locked, Shard};
+use holdfast_storage::keyspace::{Keyspace, Locked, Stripe};
 use nix::sys::resource::{Usage, UsageWho, getrusage};
 use rand::Rng;
 
@@ -84,30 +84,30 @@ pub struct Snapshot<'a> {
     pub connections: Connections,
 }
 
-/// Maximum number of TTL samples per database. Each shard contributes at most one key.
+/// Maximum number of TTL samples per database. Each stripe contributes at most one key.
 const TTL_SAMPLES: i64 = 32;
 
 impl<'a> Snapshot<'a> {
-    /// Collects all statistics. A caller that already holds all shard locks passes them in `locked`. Otherwise this
-    /// function locks the shards one at a time.
+    /// Collects all statistics. A caller that already holds all stripe locks passes them in `locked`. Otherwise this
+    /// function locks the stripes one at a time.
     pub fn take(server: &'a Server, w: &mut Worker, locked: Option<&mut Locked<'_>>) -> Self {
         w.publish();
         Self::collect(server, w.now_ms, w.steady_ms, &mut w.rng, |visit| match locked {
-            Some(locked) => locked.each().for_each(|(_, shard)| visit(shard)),
-            None => for_each_shard(&server.engine.keyspace, visit),
+            Some(locked) => locked.each().for_each(|(_, stripe)| visit(stripe)),
+            None => for_each_stripe(&server.engine.keyspace, visit),
         })
     }
 
     /// Collects the statistics for the metrics endpoint, which does not run on a worker thread. If a busy script holds
-    /// a shard lock, the per-database statistics are left out.
+    /// a stripe lock, the per-database statistics are left out.
     pub fn for_metrics(server: &'a Server) -> Self {
         let engine = &server.engine;
         let mut is_complete = true;
         let (now_ms, steady_ms) = (engine.now_ms(), engine.steady_ms());
         let mut snapshot = Self::collect(server, now_ms, steady_ms, &mut rand::rng(), |visit| {
-            is_complete = (0..engine.keyspace.shard_count() as u16).all(|i| {
+            is_complete = (0..engine.keyspace.stripe_count() as u16).all(|i| {
                 let locked = engine.keyspace.lock_one_unless(i, &engine.scripts.busy.flag);
-                locked.map(|locked| visit(locked.shard_ref(i))).is_some()
+                locked.map(|locked| visit(locked.stripe_ref(i))).is_some()
             });
         });
         // Like redis_exporter, report 0 keys for an empty database, so that its time series has no gaps.
@@ -123,15 +123,15 @@ impl<'a> Snapshot<'a> {
         now_ms: i64,
         steady_ms: i64,
         rng: &mut impl Rng,
-        visit_shards: impl FnOnce(&mut dyn FnMut(&Shard)),
+        visit_stripes: impl FnOnce(&mut dyn FnMut(&Stripe)),
     ) -> Self {
         let mut databases = vec![Database::default(); server.engine.keyspace.databases() as usize];
         let mut interest = (0, 0);
-        visit_shards(&mut |shard| {
-            let (watched, awaited) = shard.interest();
+        visit_stripes(&mut |stripe| {
+            let (watched, awaited) = stripe.interest();
             interest.0 += watched;
             interest.1 += awaited;
-            for (sum, db) in databases.iter_mut().zip(shard.dbs.iter()) {
+            for (sum, db) in databases.iter_mut().zip(stripe.dbs.iter()) {
                 sum.keys += db.table.len();
                 sum.overhead += db.table.overhead();
                 sum.expires += db.table.volatile_len();
@@ -192,9 +192,9 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-fn for_each_shard(keyspace: &Keyspace, mut visit: impl FnMut(&Shard)) {
-    for i in 0..keyspace.shard_count() as u16 {
-        visit(keyspace.lock_one(i).shard(i));
+fn for_each_stripe(keyspace: &Keyspace, mut visit: impl FnMut(&Stripe)) {
+    for i in 0..keyspace.stripe_count() as u16 {
+        visit(keyspace.lock_one(i).stripe(i));
     }
 }
 

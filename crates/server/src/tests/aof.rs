@@ -11,7 +11,7 @@ use holdfast_engine::session::Session;
 use holdfast_persistence::aof::{load, *};
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_persistence_files::fs::{FailingFs, Fs, InjectedFault, MemoryFs, Survives};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use crate::tests::ServerFixture;
 
@@ -403,13 +403,13 @@ fn config_set_is_undone_if_the_aof_cannot_start() {
     assert_eq!(run.run("SET a 1"), "+OK ");
 }
 
-/// Checks that enabling the AOF releases the configuration lock before waiting for the shards. A role change locks the
-/// shards first and then the configuration, so the opposite order could deadlock.
+/// Checks that enabling the AOF releases the configuration lock before waiting for the stripes. A role change locks the
+/// stripes first and then the configuration, so the opposite order could deadlock.
 #[test]
-fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
+fn enabling_aof_does_not_lock_config_while_waiting_for_stripes() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
     let server = Arc::clone(&run.fixture.server);
-    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let all = server.engine.keyspace.lock(&StripeSet::All);
     let (done, set) = channel();
     let setter = std::thread::spawn({
         let server = Arc::clone(&server);
@@ -438,12 +438,12 @@ fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
 }
 
 /// Checks that an unrelated CONFIG SET returns while another client is still enabling the AOF. If CONFIG SET waited, it
-/// would deadlock inside EXEC: enabling the AOF needs the shard locks, and EXEC holds them.
+/// would deadlock inside EXEC: enabling the AOF needs the stripe locks, and EXEC holds them.
 #[test]
 fn unrelated_config_set_does_not_wait_for_aof_start() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
     let server = Arc::clone(&run.fixture.server);
-    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let all = server.engine.keyspace.lock(&StripeSet::All);
     let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
     let changed = server.engine.config.update(pairs, true, |update| {
         holdfast_persistence::reconfigure::prepare(&server.persistence, true, update)
@@ -490,7 +490,7 @@ fn late_replica_resumes_from_its_file_unless_it_has_written() {
         let own = server.replication.history();
         let old = own.second().expect("the file's");
         assert!(!writes || run.write(1));
-        let all = server.engine.keyspace.lock(&ShardSet::All);
+        let all = server.engine.keyspace.lock(&StripeSet::All);
         let known = server
             .persistence
             .history

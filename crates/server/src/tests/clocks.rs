@@ -39,11 +39,11 @@ fn command_that_waited_for_its_key_uses_the_current_time() {
         let is_held = Barrier::new(2);
         let (replies, freed_ms) = std::thread::scope(|scope| {
             let holder = scope.spawn(|| {
-                let shard = server
+                let stripe = server
                     .engine
                     .keyspace
-                    .shard_of(server.engine.keyspace.hash(b"s").slot);
-                let locked = server.engine.keyspace.lock_one(shard);
+                    .stripe_of(server.engine.keyspace.hash(b"s").slot);
+                let locked = server.engine.keyspace.lock_one(stripe);
                 let before = server.engine.keyspace.contended();
                 is_held.wait();
                 while server.engine.keyspace.contended() == before {

@@ -251,12 +251,12 @@ fn migrating_slot_redirects_missing_keys_with_ask() {
     );
     // Simulate a key that was deleted locally while MIGRATE was sending it. The target may still have a copy.
     let server = Arc::clone(&node.fixture.server);
-    let shard = server.engine.keyspace.shard_of(A);
+    let stripe = server.engine.keyspace.stripe_of(A);
     server
         .engine
         .keyspace
-        .lock_one(shard)
-        .shard(shard)
+        .lock_one(stripe)
+        .stripe(stripe)
         .begin_transfer(0, b"a");
     node.check(
         &mut s,
@@ -266,8 +266,8 @@ fn migrating_slot_redirects_missing_keys_with_ask() {
         server
             .engine
             .keyspace
-            .lock_one(shard)
-            .shard(shard)
+            .lock_one(stripe)
+            .stripe(stripe)
             .end_transfer(0, b"a")
     );
     node.check(&mut s, &[("DEL a", ":1 "), ("GET a", ASK_A)]);

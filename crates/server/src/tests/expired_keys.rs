@@ -1,7 +1,7 @@
 //! Tests how commands treat an expired key. Depending on the server's state, the key is removed, hidden, or treated as
 //! not expired.
 
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use super::ServerFixture;
 
@@ -27,7 +27,7 @@ fn the_server_state_decides_what_happens_to_an_expired_key() {
         let mut s = fixture.session();
         assert_eq!(fixture.run(&mut s, "SET k v EX 1000"), "+OK ");
         if is_replica {
-            let all = fixture.server.engine.keyspace.lock(&ShardSet::All);
+            let all = fixture.server.engine.keyspace.lock(&StripeSet::All);
             fixture
                 .server
                 .replication

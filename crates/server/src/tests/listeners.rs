@@ -19,9 +19,9 @@ impl ChangeListener for Recorder {
             .iter()
             .map(|(db, key)| {
                 let hash = keyspace.hash(key);
-                let shard = keyspace.shard_of(hash.slot);
-                assert!(keyspace.try_lock_one(shard).is_none(), "the shard is locked");
-                let found = context.locked.shard_ref(shard).dbs[*db as usize]
+                let stripe = keyspace.stripe_of(hash.slot);
+                assert!(keyspace.try_lock_one(stripe).is_none(), "the stripe is locked");
+                let found = context.locked.stripe_ref(stripe).dbs[*db as usize]
                     .table
                     .find(hash.hash, key);
                 format!(
@@ -41,7 +41,7 @@ impl ChangeListener for Recorder {
 }
 
 #[test]
-fn every_kind_of_change_is_reported_while_its_shard_is_locked() {
+fn every_kind_of_change_is_reported_while_its_stripe_is_locked() {
     let mut fixture = ServerFixture::new();
     let (mut s, mut blocked) = (fixture.session(), fixture.session());
     let recorder = Arc::<Recorder>::default();

@@ -2,7 +2,7 @@
 
 use holdfast_engine::acks::AckCondition;
 use holdfast_storage::evict::EvictionPolicy;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use super::ServerFixture;
 
@@ -12,7 +12,7 @@ fn nothing_is_evicted_once_this_server_is_a_replica() {
     let mut s = fixture.session();
     fixture.run(&mut s, "SET k v");
     let server = std::sync::Arc::clone(&fixture.server);
-    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let all = server.engine.keyspace.lock(&StripeSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);
     drop(all);
     // Simulate an eviction that picked its key before the role changed. The key must not be deleted.
@@ -56,7 +56,7 @@ fn promoted_node_without_replicas_enforces_min_replicas() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     let server = std::sync::Arc::clone(&fixture.server);
-    let all = || server.engine.keyspace.lock(&ShardSet::All);
+    let all = || server.engine.keyspace.lock(&StripeSet::All);
     server
         .replication
         .become_replica(&all(), "primary".into(), 1, None);

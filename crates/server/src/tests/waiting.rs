@@ -74,7 +74,7 @@ fn a_command_runs_when_the_slow_command_releases_its_key() {
     let mut fixture = ServerFixture::new();
     let engine = Arc::clone(&fixture.server.engine);
     let keyspace = &engine.keyspace;
-    let mut slow = keyspace.lock_one(keyspace.shard_of(keyspace.hash(b"k").slot));
+    let mut slow = keyspace.lock_one(keyspace.stripe_of(keyspace.hash(b"k").slot));
     slow.narrow([&b"k"[..]].into_iter());
     let mut s = fixture.waiting("INCR k");
     drop(slow);
@@ -88,7 +88,7 @@ fn a_command_frees_its_thread_when_a_slow_command_narrows_its_lock_late() {
     let (keyspace, step) = (&engine.keyspace, std::sync::Barrier::new(2));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let mut slow = keyspace.lock_one(keyspace.shard_of(keyspace.hash(b"k").slot));
+            let mut slow = keyspace.lock_one(keyspace.stripe_of(keyspace.hash(b"k").slot));
             step.wait();
             // The command blocks its thread after 16 attempts.
             while keyspace.contended() <= 16 {

@@ -15,7 +15,7 @@ use holdfast_resp::{OwnedFrame, Reply, RespValue, decode_value, encode_command, 
 use holdfast_server::{Server, parse_command_line};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::Effects;
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use holdfast_type_time_series::{ScanScope, SeriesQuery};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -173,7 +173,7 @@ fn run(keyspace: &Keyspace, words: &Words, on_expired: OnExpired) -> (RespValue,
             return query(keyspace, entry.spec.name, Args::new(&frame), &mut reply);
         };
         let (locked, rng) = (
-            &mut keyspace.lock(&ShardSet::All),
+            &mut keyspace.lock(&StripeSet::All),
             &mut SmallRng::seed_from_u64(1),
         );
         let mut data = Data::new(locked, 0, NOW_MS, &mut effects, rng);
@@ -217,7 +217,7 @@ fn query(keyspace: &Keyspace, name: &str, args: Args<'_>, reply: &mut Reply) -> 
     let scope = ScanScope {
         keyspace,
         locked: None,
-        lock: &|shards| Ok(keyspace.lock(shards)),
+        lock: &|stripes| Ok(keyspace.lock(stripes)),
         db: 0,
         now_ms: NOW_MS,
         excludes: &|_| false,

@@ -8,7 +8,7 @@ use holdfast_rdb::{Dialect, EncodingLimits, payload};
 use holdfast_resp::{OwnedFrame, Proto, Reply, RespValue, decode_value, split_args};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::Effects;
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -161,7 +161,7 @@ impl Node {
             max_string: MAX_VALUE_BYTES,
             ..Limits::default()
         };
-        let (mut locked, mut effects) = (self.keyspace.lock(&ShardSet::All), Effects::default());
+        let (mut locked, mut effects) = (self.keyspace.lock(&StripeSet::All), Effects::default());
         let mut rng = SmallRng::seed_from_u64(self.is_replica.into());
         let mut data = Data::new(&mut locked, 0, 0, &mut effects, &mut rng);
         if self.is_replica {
@@ -203,7 +203,7 @@ impl Node {
     }
 
     fn with_data<R>(&self, work: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
-        let (mut locked, mut effects) = (self.keyspace.lock(&ShardSet::All), Effects::default());
+        let (mut locked, mut effects) = (self.keyspace.lock(&StripeSet::All), Effects::default());
         work(&mut Data::new(
             &mut locked,
             0,

@@ -8,23 +8,23 @@ use super::{ColdError, ColdValue, LONG_VALUE_BYTES};
 use crate::encoding::entry::Entry;
 use crate::keyspace::Keyspace;
 
-/// The number of values and nodes after which the shard is unlocked and they are read.
+/// The number of values and nodes after which the stripe is unlocked and they are read.
 const BATCH_RECORDS: usize = 64;
 
 /// Keys with their database and the error of reading them.
 pub type UnreadableKeys = BTreeMap<(u32, Box<[u8]>), ColdError>;
 
 impl Keyspace {
-    /// Reads every value on disk, without making it hot. Waits for the disk, but not with a shard locked. Ends early when
-    /// `must_stop` returns `true` for the keys found so far.
+    /// Reads every value on disk, without making it hot. Waits for the disk, but not with a stripe locked. Ends early
+    /// when `must_stop` returns `true` for the keys found so far.
     pub fn unreadable_keys(&self, must_stop: impl Fn(&UnreadableKeys) -> bool) -> UnreadableKeys {
         let mut found = UnreadableKeys::new();
-        for shard in 0..self.shard_count() as u16 {
+        for stripe in 0..self.stripe_count() as u16 {
             for db in 0..self.databases() {
                 let mut next = Some(0);
                 while let Some(mut cursor) = next.filter(|_| !must_stop(&found)) {
-                    let (locked, mut records) = (self.lock_for_step(shard), Vec::new());
-                    let table = &locked.shard_ref(shard).dbs[db as usize].table;
+                    let (locked, mut records) = (self.lock_for_step(stripe), Vec::new());
+                    let table = &locked.stripe_ref(stripe).dbs[db as usize].table;
                     for _ in 0..BATCH_RECORDS {
                         cursor = table.scan(cursor, |entry| add_records(entry, &mut records));
                         if cursor == 0 || records.len() >= BATCH_RECORDS {

@@ -7,7 +7,7 @@ use super::{ColdRecord, ColdRef, ColdValue, CoolNode, NodePosition};
 use crate::encoding::entry::Entry;
 use crate::encoding::packed_table::hash::hash;
 use crate::encoding::table::{EntryMut, KeyTable, Pos};
-use crate::keyspace::{Db, Keyspace, Locked, Shard};
+use crate::keyspace::{Db, Keyspace, Locked, Stripe};
 use crate::value::{Value, ValueRef};
 
 /// Holds an entry for each key that has not changed since a certain moment. Any change to the key removes the entry.
@@ -62,7 +62,7 @@ impl Entry {
     }
 }
 
-impl Shard {
+impl Stripe {
     /// Adds a copy or a marker, in place of any earlier one.
     pub(crate) fn keep_copy(&mut self, db: u32, copy: Entry) {
         (self.keeps_copies, self.saves_pre_images) = (true, true);
@@ -81,11 +81,11 @@ impl Shard {
 }
 
 impl Locked<'_> {
-    /// Returns the value of a key if it is on disk. Returns `None` if the key's shard is not locked.
+    /// Returns the value of a key if it is on disk. Returns `None` if the key's stripe is not locked.
     pub fn value_on_disk(&self, db: u32, key: &[u8]) -> Option<ColdRef<'_>> {
         let hash = self.keyspace().hash(key);
-        let shard = Some(self.keyspace().shard_of(hash.slot)).filter(|shard| self.holds(*shard))?;
-        let (_, entry) = self.shard_ref(shard).dbs[db as usize]
+        let stripe = Some(self.keyspace().stripe_of(hash.slot)).filter(|stripe| self.holds(*stripe))?;
+        let (_, entry) = self.stripe_ref(stripe).dbs[db as usize]
             .table
             .find_entry(hash.hash, key)?;
         entry.cold().filter(|cold| cold.is_on_disk())
@@ -95,7 +95,7 @@ impl Locked<'_> {
     /// is missing or cold, or if `cool` returns `None`.
     pub fn cool(&mut self, db: u32, key: &[u8], cool: impl FnOnce(ValueRef<'_>) -> Option<ColdValue>) {
         let (keyspace, hash) = (self.keyspace(), self.keyspace().hash(key));
-        let db = &mut self.shard(keyspace.shard_of(hash.slot)).dbs[db as usize];
+        let db = &mut self.stripe(keyspace.stripe_of(hash.slot)).dbs[db as usize];
         if let Some(pos) = db.table.find(hash.hash, key)
             && db.table.get(pos).cold().is_none()
             && db.restore_copy(pos).is_none()
@@ -109,7 +109,7 @@ impl Locked<'_> {
     /// Returns the entry of a locked key for cooling its nodes, which is no change.
     pub(super) fn entry_to_cool(&mut self, db: u32, key: &[u8]) -> Option<EntryMut<'_>> {
         let (keyspace, hash) = (self.keyspace(), self.keyspace().hash(key));
-        let table = &mut self.shard(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+        let table = &mut self.stripe(keyspace.stripe_of(hash.slot)).dbs[db as usize].table;
         Some(table.get_mut(table.find(hash.hash, key)?))
     }
 
@@ -133,8 +133,8 @@ impl Locked<'_> {
 
     /// Frees the packed copy of a locked key that is to stay hot.
     pub fn drop_packed_copy(&mut self, db: u32, key: &[u8]) {
-        let shard = self.keyspace().shard_of(self.keyspace().hash(key).slot);
-        let copies = &mut self.shard(shard).dbs[db as usize].copies;
+        let stripe = self.keyspace().stripe_of(self.keyspace().hash(key).slot);
+        let copies = &mut self.stripe(stripe).dbs[db as usize].copies;
         if copies
             .get(key)
             .is_some_and(|copy| copy.is_cold() && !copy.is_on_disk())
@@ -146,7 +146,7 @@ impl Locked<'_> {
 
 impl Keyspace {
     /// Makes the key that uses `record` stop using it. A cold key gets the result of `write_again`, which is called
-    /// without a lock. A hot key loses its copy. Does nothing if a slow command has the shard.
+    /// without a lock. A hot key loses its copy. Does nothing if a slow command has the stripe.
     ///
     /// # Errors
     /// Returns the error of `write_again`.
@@ -156,25 +156,25 @@ impl Keyspace {
         write_again: impl FnOnce(super::ColdForm) -> Result<ColdValue, E>,
     ) -> Result<(), E> {
         let hash = self.hash(record.key());
-        let number = self.shard_of(hash.slot);
-        let find_form = |shard: &mut Shard| {
-            for db in shard.dbs.iter_mut() {
+        let number = self.stripe_of(hash.slot);
+        let find_form = |stripe: &mut Stripe| {
+            for db in stripe.dbs.iter_mut() {
                 let copy = db.copies.get(record.key()).and_then(Entry::cold);
                 if copy.is_some_and(|copy| record.is_for(copy)) {
                     db.copies.remove(record.key());
                 }
             }
-            let (db, pos) = shard.find_record(hash.hash, record)?;
+            let (db, pos) = stripe.find_record(hash.hash, record)?;
             Some(db.table.get(pos).cold()?.form())
         };
         let locked = self.lock_unless_slow(number);
-        let Some(form) = locked.and_then(|mut locked| find_form(locked.shard(number))) else {
+        let Some(form) = locked.and_then(|mut locked| find_form(locked.stripe(number))) else {
             return Ok(());
         };
         let moved = write_again(form)?;
         if let Some(mut locked) = self.lock_unless_slow(number)
-            && find_form(locked.shard(number)).is_some()
-            && let Some((db, pos)) = locked.shard(number).find_record(hash.hash, record)
+            && find_form(locked.stripe(number)).is_some()
+            && let Some((db, pos)) = locked.stripe(number).find_record(hash.hash, record)
         {
             db.install(pos, moved.as_ref());
         }

@@ -1,9 +1,9 @@
 //! Chooses the values that go cold. A hand sweeps the tables one after another, as in the CLOCK algorithm.
 //!
 //! ```text
-//! shard locked     choose values, encode them, leave a marker for each
+//! stripe locked     choose values, encode them, leave a marker for each
 //! unlocked         the caller compresses or writes them
-//! shard locked     replace the values whose markers are still there
+//! stripe locked     replace the values whose markers are still there
 //! ```
 //!
 //! Must not know: how much memory is used, how a value becomes cold.
@@ -57,7 +57,7 @@ pub enum CoolingRule {
 /// A position in the sweep over all tables.
 #[derive(Debug, Default)]
 pub struct Hand {
-    shard: u16,
+    stripe: u16,
     db: u32,
     bucket: usize,
     positions: Vec<Pos>,
@@ -71,23 +71,23 @@ pub struct Hand {
 #[derive(Debug)]
 #[must_use = "the chosen keys keep their markers until `finish`"]
 pub struct HandStep<T> {
-    shard: u16,
+    stripe: u16,
     chosen: Vec<(Box<[u8]>, T)>,
     nodes: Option<ChosenNodes<T>>,
     /// The replaced entries. They are freed without the lock.
     replaced: Vec<Entry>,
     /// The memory of the visited values that could go cold now or in a later turn, in bytes.
     pub coolable_bytes: usize,
-    /// True if a slow command had the shard, so that none of its values was visited.
+    /// True if a slow command had the stripe, so that none of its values was visited.
     pub was_skipped: bool,
     /// True if the hand has passed all tables, and starts again.
     pub ends_turn: bool,
 }
 
 impl Hand {
-    /// Visits some keys of one shard, or some nodes of one value. Calls `encode` with each chosen value and its size in
-    /// memory, which is at most `max_bytes`. The caller must hold no lock, and must finish the step before any hand takes
-    /// the next one.
+    /// Visits some keys of one stripe, or some nodes of one value. Calls `encode` with each chosen value and its size
+    /// in memory, which is at most `max_bytes`. The caller must hold no lock, and must finish the step before any hand
+    /// takes the next one.
     pub fn step<T>(
         &mut self,
         keyspace: &Keyspace,
@@ -97,7 +97,7 @@ impl Hand {
     ) -> HandStep<T> {
         keyspace.allow_cold_values();
         let mut step = HandStep {
-            shard: self.shard,
+            stripe: self.stripe,
             chosen: Vec::new(),
             nodes: None,
             replaced: Vec::new(),
@@ -128,20 +128,20 @@ impl Hand {
         mut encode: impl FnMut(ValueRef<'_>, usize) -> T,
         step: &mut HandStep<T>,
     ) {
-        let (number, db) = (self.shard, self.db);
+        let (number, db) = (self.stripe, self.db);
         let Some(mut locked) = keyspace.lock_unless_slow(number) else {
-            (step.was_skipped, self.is_ending) = (true, self.next_shard(keyspace));
+            (step.was_skipped, self.is_ending) = (true, self.next_stripe(keyspace));
             return;
         };
-        let shard = locked.shard(number);
+        let stripe = locked.stripe(number);
         let (mut visits, mut chosen_bytes, mut large) = (0, 0, None);
         while visits < STEP_VISITS && chosen_bytes < STEP_BYTES {
-            let Some(d) = shard.dbs.get_mut(db as usize) else {
+            let Some(d) = stripe.dbs.get_mut(db as usize) else {
                 break;
             };
             let count = (d.table.bucket_count().saturating_sub(self.bucket)).min(BUCKETS_PER_VISIT);
             if count == 0 {
-                let mut later = (0..).zip(shard.dbs.iter()).skip(db as usize + 1);
+                let mut later = (0..).zip(stripe.dbs.iter()).skip(db as usize + 1);
                 self.db = later
                     .find(|(_, d)| !d.table.is_empty())
                     .map_or(u32::MAX, |(db, _)| db);
@@ -159,7 +159,7 @@ impl Hand {
             self.bucket += count;
             visits += count + self.positions.len();
             for &pos in &self.positions {
-                let d = &mut shard.dbs[db as usize];
+                let d = &mut stripe.dbs[db as usize];
                 if matches!(rule, CoolingRule::LeastUsed { .. })
                     && d.table.get(pos).value().is_long(max_bytes)
                 {
@@ -178,17 +178,17 @@ impl Hand {
                     continue;
                 }
                 let encoded = encode(d.table.get(pos).value(), bytes);
-                shard.keep_copy(db, marker(&key));
+                stripe.keep_copy(db, marker(&key));
                 step.chosen.push((key, encoded));
             }
         }
-        if shard.dbs.get_mut(self.db as usize).is_none() {
-            self.is_ending = self.next_shard(keyspace);
+        if stripe.dbs.get_mut(self.db as usize).is_none() {
+            self.is_ending = self.next_stripe(keyspace);
         }
         if let Some((key, bytes)) = large {
-            locked.shard(number).keep_copy(db, marker(&key));
+            locked.stripe(number).keep_copy(db, marker(&key));
             locked.narrow([&*key].into_iter());
-            let table = &locked.shard(number).dbs[db as usize].table;
+            let table = &locked.stripe(number).dbs[db as usize].table;
             if let Some((_, entry)) = table.find_entry(keyspace.table_hash(&key), &key) {
                 let encoded = encode(entry.value(), bytes);
                 step.chosen.push((key, encoded));
@@ -196,11 +196,11 @@ impl Hand {
         }
     }
 
-    /// Returns `true` if the hand is back at the first shard.
-    fn next_shard(&mut self, keyspace: &Keyspace) -> bool {
-        self.shard = (self.shard + 1) % keyspace.shard_count() as u16;
+    /// Returns `true` if the hand is back at the first stripe.
+    fn next_stripe(&mut self, keyspace: &Keyspace) -> bool {
+        self.stripe = (self.stripe + 1) % keyspace.stripe_count() as u16;
         (self.db, self.bucket) = (0, 0);
-        self.shard == 0
+        self.stripe == 0
     }
 }
 
@@ -220,10 +220,10 @@ impl<T> HandStep<T> {
         if results.is_empty() {
             return self.replaced.len();
         }
-        let mut locked = keyspace.lock_for_step(self.shard);
+        let mut locked = keyspace.lock_for_step(self.stripe);
         for (cold, key) in &results {
             let has_marker = |db: &&mut Db| db.copies.get(key).is_some_and(|copy| !copy.is_cold());
-            let Some(db) = locked.shard(self.shard).dbs.iter_mut().find(has_marker) else {
+            let Some(db) = locked.stripe(self.stripe).dbs.iter_mut().find(has_marker) else {
                 continue;
             };
             db.copies.remove(key);

@@ -36,7 +36,7 @@ pub(crate) type NodePosition = u128;
 /// Makes a value of one node cold. Returns `None` if the node is to stay hot.
 pub type CoolNode<'a> = dyn FnMut(ValueRef<'_>) -> Option<ColdValue> + 'a;
 
-/// The place of a node on disk. All copies of the node share it, so cleaning moves it for all, without a shard lock.
+/// The place of a node on disk. All copies of the node share it, so cleaning moves it for all, without a stripe lock.
 #[derive(Debug, Default)]
 pub struct NodeRecord {
     /// `None` until the node has been written.

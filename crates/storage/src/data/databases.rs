@@ -13,9 +13,9 @@ use crate::keyspace::Db;
 use crate::snapshot::SnapshotCut;
 use crate::value::{Kind, Value};
 
-/// The keys that a flush has removed from one database in one shard.
+/// The keys that a flush has removed from one database in one stripe.
 pub(super) struct FlushedKeys {
-    shard: u16,
+    stripe: u16,
     keys: Db,
     /// The size of the keys, which no longer count as data.
     bytes: usize,
@@ -24,10 +24,10 @@ pub(super) struct FlushedKeys {
 }
 
 impl FlushedKeys {
-    fn new(shard: u16, mut keys: Db, snapshot: Option<Arc<SnapshotCut>>) -> Self {
+    fn new(stripe: u16, mut keys: Db, snapshot: Option<Arc<SnapshotCut>>) -> Self {
         let bytes = keys.table.uncount();
         Self {
-            shard,
+            stripe,
             keys,
             bytes,
             snapshot,
@@ -67,10 +67,10 @@ impl Data<'_, '_> {
     }
 
     /// Removes all keys from database `db`, or from all databases if `db` is `None`. Returns the number of removed
-    /// keys. All shards must be locked. The memory is freed later, after the shards are unlocked. Clients that watch a
-    /// removed key are notified. The command is propagated even if there were no keys.
+    /// keys. All stripes must be locked. The memory is freed later, after the stripes are unlocked. Clients that watch
+    /// a removed key are notified. The command is propagated even if there were no keys.
     pub fn flush(&mut self, db: Option<u32>) -> u64 {
-        debug_assert!(self.locked.holds_all(), "a flush takes every shard");
+        debug_assert!(self.locked.holds_all(), "a flush takes every stripe");
         request::begin_change();
         let databases = match db {
             Some(db) => db..db + 1,
@@ -78,23 +78,23 @@ impl Data<'_, '_> {
         };
         let keyspace = self.keyspace();
         let mut removed = self.remove_partly_scanned(databases.clone());
-        for (s, shard) in self.locked.each() {
+        for (s, stripe) in self.locked.each() {
             // The observer would take the next values for those before the transaction.
-            shard.observer = None;
+            stripe.observer = None;
             for db in databases.clone() {
-                let table = &shard.dbs[db as usize].table;
+                let table = &stripe.dbs[db as usize].table;
                 if table.is_empty() {
                     continue;
                 }
-                shard.touch_all(db, |key| table.find(keyspace.table_hash(key), key).is_some());
-                let gone = shard.awaited(db).filter(|key| {
+                stripe.touch_all(db, |key| table.find(keyspace.table_hash(key), key).is_some());
+                let gone = stripe.awaited(db).filter(|key| {
                     let at = table.find(keyspace.table_hash(key), key);
                     at.is_some_and(|at| table.get(at).kind() == Kind::Stream)
                 });
                 self.effects.ready.extend(gone.map(|key| (db, key.into())));
                 removed += table.len() as u64;
-                let keys = keyspace.replace_keys(&mut shard.dbs[db as usize], Db::default());
-                let flushed = FlushedKeys::new(s, keys, shard.snapshot.clone());
+                let keys = keyspace.replace_keys(&mut stripe.dbs[db as usize], Db::default());
+                let flushed = FlushedKeys::new(s, keys, stripe.snapshot.clone());
                 match self.effects.journal.is_on() {
                     true => self
                         .effects
@@ -112,10 +112,13 @@ impl Data<'_, '_> {
 
     /// Puts flushed keys back into the current database.
     pub(super) fn undo_flush(&mut self, mut flushed: FlushedKeys) {
-        let (keyspace, shard) = (self.keyspace(), flushed.shard);
+        let (keyspace, stripe) = (self.keyspace(), flushed.stripe);
         flushed.keys.table.count_again(flushed.bytes);
-        let rest = keyspace.replace_keys(&mut self.locked.shard(shard).dbs[self.db as usize], flushed.keys);
-        FlushedKeys::new(shard, rest, None).discard(&mut self.effects.garbage);
+        let rest = keyspace.replace_keys(
+            &mut self.locked.stripe(stripe).dbs[self.db as usize],
+            flushed.keys,
+        );
+        FlushedKeys::new(stripe, rest, None).discard(&mut self.effects.garbage);
     }
 
     /// Moves partly scanned collections out of the keyspace and into the running snapshot, which can then finish
@@ -128,8 +131,8 @@ impl Data<'_, '_> {
         for db in databases {
             for (_, key) in cut.big_collections_of(db) {
                 let h = keyspace.hash(&key);
-                let s = keyspace.shard_of(h.slot);
-                if let Some(pos) = self.locked.shard(s).dbs[db as usize].table.find(h.hash, &key) {
+                let s = keyspace.stripe_of(h.slot);
+                if let Some(pos) = self.locked.stripe(s).dbs[db as usize].table.find(h.hash, &key) {
                     let entry = self.remove_at(db, s, pos, &key);
                     self.effects.retire(db, &key, entry);
                     removed += 1;
@@ -139,7 +142,7 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Swaps two databases. All shards must be locked.
+    /// Swaps two databases. All stripes must be locked.
     ///
     /// A watched key counts as changed if it exists in either database. The exception is a missing key that is replaced
     /// by an expired key, because clients see no difference.
@@ -147,7 +150,7 @@ impl Data<'_, '_> {
     /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
     /// a stream and no longer exists.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
-        debug_assert!(self.locked.holds_all(), "a swap takes every shard");
+        debug_assert!(self.locked.holds_all(), "a swap takes every stripe");
         request::begin_change();
         self.effects.dirty += 1;
         if a == b {
@@ -161,29 +164,29 @@ impl Data<'_, '_> {
         if let Some(cut) = keyspace.running_snapshot() {
             cut.swapped(a, b);
         }
-        for (_, shard) in self.locked.each() {
+        for (_, stripe) in self.locked.each() {
             let in_db = |db: u32, key: &[u8], since_ms: i64| {
-                let table = &shard.dbs[db as usize].table;
+                let table = &stripe.dbs[db as usize].table;
                 let entry = table.find(keyspace.table_hash(key), key).map(|at| table.get(at));
                 entry.is_some_and(|e| e.expire_at_ms().is_none_or(|at| at > since_ms))
             };
             for (db, other) in [(a, b), (b, a)] {
-                shard.touch_all(db, |key| in_db(db, key, i64::MIN) || in_db(other, key, now_ms));
+                stripe.touch_all(db, |key| in_db(db, key, i64::MIN) || in_db(other, key, now_ms));
             }
             for (db, other) in [(a, b), (b, a)] {
                 let kind_in = |db: u32, key: &[u8]| {
-                    let table = &shard.dbs[db as usize].table;
+                    let table = &stripe.dbs[db as usize].table;
                     let at = table.find(keyspace.table_hash(key), key);
                     at.map(|at| table.get(at).kind())
                 };
-                let ready = shard
+                let ready = stripe
                     .awaited(db)
                     .filter(|key| kind_in(other, key).is_some() || kind_in(db, key) == Some(Kind::Stream))
                     .map(|key| (db, key.into()));
                 self.effects.ready.extend(ready);
             }
-            shard.observer = None; // as in a flush
-            shard.dbs.swap(a as usize, b as usize);
+            stripe.observer = None; // as in a flush
+            stripe.dbs.swap(a as usize, b as usize);
         }
     }
 }
@@ -198,10 +201,10 @@ mod tests {
 
     use crate::data::{Data, Expiry};
     use crate::effects::{Effects, Event};
-    use crate::keyspace::{Keyspace, ShardSet, WaitTicket, Waiting, WatchFlag};
+    use crate::keyspace::{Keyspace, StripeSet, WaitTicket, Waiting, WatchFlag};
 
     fn with_data<R>(keyspace: &Keyspace, effects: &mut Effects, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
-        let mut locked = keyspace.lock(&ShardSet::All);
+        let mut locked = keyspace.lock(&StripeSet::All);
         let mut rng = SmallRng::seed_from_u64(1);
         f(&mut Data::new(&mut locked, 0, 1_000, effects, &mut rng))
     }
@@ -213,8 +216,8 @@ mod tests {
 
     fn watch(d: &mut Data<'_, '_>, db: u32, key: &[u8]) -> WatchFlag {
         let flag = Arc::new(AtomicBool::new(false));
-        let shard = d.keyspace().shard_of(d.keyspace().hash(key).slot);
-        d.locked().shard(shard).watch(db, key, &flag);
+        let stripe = d.keyspace().stripe_of(d.keyspace().hash(key).slot);
+        d.locked().stripe(stripe).watch(db, key, &flag);
         flag
     }
 
@@ -245,10 +248,10 @@ mod tests {
         let (keyspace, mut effects) = (Keyspace::new(4, 8), Effects::default());
         with_data(&keyspace, &mut effects, |d| {
             set(d, 1, b"k");
-            let shard = d.keyspace().shard_of(d.keyspace().hash(b"k").slot);
+            let stripe = d.keyspace().stripe_of(d.keyspace().hash(b"k").slot);
             let client: Waiting = Arc::new(());
             d.locked()
-                .shard(shard)
+                .stripe(stripe)
                 .wait_for(0, b"k", WaitTicket::default(), &client);
             let (here, there, none) = (watch(d, 0, b"k"), watch(d, 1, b"k"), watch(d, 0, b"none"));
             d.effects.clear();

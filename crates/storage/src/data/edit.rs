@@ -11,7 +11,7 @@ use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
 use crate::features::DataFeatures;
 use crate::field_expiry::NextExpiry;
-use crate::keyspace::{Keyspace, Shard};
+use crate::keyspace::{Keyspace, Stripe};
 use crate::snapshot::SnapshotCut;
 use crate::value::{Kind, ValueMut, ValueRef};
 
@@ -20,7 +20,7 @@ use crate::value::{Kind, ValueMut, ValueRef};
 #[derive(Debug)]
 pub struct Edit<'d, T: Collection> {
     keyspace: &'d Keyspace,
-    shard: &'d mut Shard,
+    stripe: &'d mut Stripe,
     effects: &'d mut Effects,
     db: u32,
     pos: Pos,
@@ -75,8 +75,8 @@ impl Data<'_, '_> {
     fn guard<'d, T: Collection>(&'d mut self, s: u16, pos: Pos, key: &'d [u8], new: bool) -> Edit<'d, T> {
         let keyspace = self.keyspace();
         let db = self.db;
-        let shard = self.locked.shard(s);
-        let entry = || shard.dbs[db as usize].table.get(pos);
+        let stripe = self.locked.stripe(s);
+        let entry = || stripe.dbs[db as usize].table.get(pos);
         let next_expiry = if matches!(T::KIND, Kind::Hash | Kind::Set) {
             entry().next_element_expiry()
         } else {
@@ -89,7 +89,7 @@ impl Data<'_, '_> {
         };
         Edit {
             keyspace,
-            shard,
+            stripe,
             needs_undo: self.effects.journal.needs(db, key),
             bytes_before: None,
             effects: self.effects,
@@ -138,7 +138,7 @@ impl<T: Collection> Edit<'_, T> {
             return self.record(None, changes.max(1));
         }
         self.close();
-        self.shard.touch_quietly(self.db, self.key);
+        self.stripe.touch_quietly(self.db, self.key);
         self.effects.dirty += changes.max(1);
     }
 
@@ -151,17 +151,17 @@ impl<T: Collection> Edit<'_, T> {
     /// Wakes the clients that are blocked on this key, so that they retry. Without this call, they are woken only when
     /// the key is created.
     pub fn wake(&mut self) {
-        if !self.new && self.shard.is_awaited(self.db, self.key) {
+        if !self.new && self.stripe.is_awaited(self.db, self.key) {
             self.effects.ready.push((self.db, self.key.into()));
         }
     }
 
     /// Makes a change that may alter the value's tags.
     pub fn retag(&mut self, change: impl FnOnce(&mut T)) {
-        let db = &mut self.shard.dbs[self.db as usize];
+        let db = &mut self.stripe.dbs[self.db as usize];
         db.tags.remove(db.table.get(self.pos));
         change(self);
-        let db = &mut self.shard.dbs[self.db as usize];
+        let db = &mut self.stripe.dbs[self.db as usize];
         db.tags.add(db.table.get(self.pos));
     }
 
@@ -194,19 +194,21 @@ impl<T: Collection> Edit<'_, T> {
         self.done = true;
         if let Some(before) = self.bytes_before {
             let after = self.heap_bytes();
-            self.shard.dbs[self.db as usize].table.note_resized(before, after);
+            self.stripe.dbs[self.db as usize]
+                .table
+                .note_resized(before, after);
             if T::KIND == Kind::Stream && self.effects.journal.needs(self.db, self.key) {
                 self.exchange_old_nodes();
             }
         }
         if matches!(T::KIND, Kind::Hash | Kind::Set) {
-            let db = &mut self.shard.dbs[self.db as usize];
+            let db = &mut self.stripe.dbs[self.db as usize];
             let next_expiry = db.table.get(self.pos).next_element_expiry();
             self.keyspace
                 .note_fields(db, self.key, self.next_expiry, next_expiry);
         }
         if T::KIND == Kind::Stream {
-            let db = &mut self.shard.dbs[self.db as usize];
+            let db = &mut self.stripe.dbs[self.db as usize];
             db.features
                 .update(self.features, db.table.get(self.pos).counted_features());
         }
@@ -215,10 +217,10 @@ impl<T: Collection> Edit<'_, T> {
     fn record(&mut self, event: Option<Event>, changes: u64) {
         self.close();
         self.effects.dirty += changes;
-        self.shard.touch(self.db, self.key);
+        self.stripe.touch(self.db, self.key);
         note_touched(self.effects, self.db, self.key);
         if self.new && !self.is_empty() {
-            if self.shard.is_awaited(self.db, self.key) {
+            if self.stripe.is_awaited(self.db, self.key) {
                 self.effects.ready.push((self.db, self.key.into()));
             }
             self.announce();
@@ -247,8 +249,8 @@ impl<T: Collection> Edit<'_, T> {
     }
 
     fn remove_key(&mut self) {
-        save_pre_image(self.shard, self.db, self.pos);
-        let entry = remove_entry(self.keyspace, &mut self.shard.dbs[self.db as usize], self.pos);
+        save_pre_image(self.stripe, self.db, self.pos);
+        let entry = remove_entry(self.keyspace, &mut self.stripe.dbs[self.db as usize], self.pos);
         self.effects.retire(self.db, self.key, entry);
     }
 }
@@ -268,7 +270,7 @@ impl<T: Collection> Deref for Edit<'_, T> {
     type Target = T;
     #[inline]
     fn deref(&self) -> &T {
-        T::of(self.shard.dbs[self.db as usize].table.get(self.pos).value())
+        T::of(self.stripe.dbs[self.db as usize].table.get(self.pos).value())
             .expect("the type was checked when the Edit was created")
     }
 }
@@ -278,10 +280,10 @@ impl<T: Collection> Edit<'_, T> {
     #[inline]
     pub(super) fn unsaved(&mut self) -> &mut T {
         if self.bytes_before.is_none() {
-            save_pre_image(self.shard, self.db, self.pos);
+            save_pre_image(self.stripe, self.db, self.pos);
             self.bytes_before = Some(self.heap_bytes());
         }
-        let entry = self.shard.dbs[self.db as usize]
+        let entry = self.stripe.dbs[self.db as usize]
             .table
             .get_mut_unmeasured(self.pos);
         T::of_mut(entry.value_mut()).expect("the type was checked when the Edit was created")
@@ -302,7 +304,7 @@ impl<T: Collection> Edit<'_, T> {
     }
 
     pub(super) fn value(&self) -> ValueRef<'_> {
-        self.shard.dbs[self.db as usize].table.get(self.pos).value()
+        self.stripe.dbs[self.db as usize].table.get(self.pos).value()
     }
 
     /// Lets the journal undo any change that this edit makes.
@@ -310,7 +312,7 @@ impl<T: Collection> Edit<'_, T> {
     fn save_whole(&mut self) {
         self.needs_undo = false;
         self.unsaved();
-        let entry = self.shard.dbs[self.db as usize]
+        let entry = self.stripe.dbs[self.db as usize]
             .table
             .get_mut_unmeasured(self.pos);
         let journal = &mut self.effects.journal;
@@ -325,7 +327,7 @@ impl<T: Collection> Edit<'_, T> {
     }
 
     fn exchange_old_nodes(&mut self) {
-        let entry = self.shard.dbs[self.db as usize]
+        let entry = self.stripe.dbs[self.db as usize]
             .table
             .get_mut_unmeasured(self.pos);
         if let (ValueMut::Stream(stream), Some(old)) =
@@ -391,13 +393,13 @@ mod tests {
     use rand::rngs::SmallRng;
 
     use super::*;
-    use crate::keyspace::ShardSet;
+    use crate::keyspace::StripeSet;
     use crate::types::set::{Set, SetLimits};
 
     #[test]
     fn quiet_change_marks_a_migrating_key_without_triggering_watch() {
         let (keyspace, mut effects) = (Keyspace::new(1, 1), Effects::default());
-        let (mut locked, mut rng) = (keyspace.lock(&ShardSet::All), SmallRng::seed_from_u64(1));
+        let (mut locked, mut rng) = (keyspace.lock(&StripeSet::All), SmallRng::seed_from_u64(1));
         let mut d = Data::new(&mut locked, 0, 1_000, &mut effects, &mut rng);
         let change = |d: &mut Data<'_, '_>, member: &[u8]| {
             let mut set = d.edit_or_create::<Set>(b"k").expect("a set");
@@ -406,14 +408,14 @@ mod tests {
         };
         change(&mut d, b"1");
         let flag = Arc::new(AtomicBool::new(false));
-        d.locked().shard(0).watch(0, b"k", &flag);
-        d.locked().shard(0).begin_transfer(0, b"k");
-        assert!(d.locked().shard(0).in_transit(0, b"k"));
-        assert!(!d.locked().shard(0).end_transfer(0, b"k"));
-        d.locked().shard(0).begin_transfer(0, b"k");
+        d.locked().stripe(0).watch(0, b"k", &flag);
+        d.locked().stripe(0).begin_transfer(0, b"k");
+        assert!(d.locked().stripe(0).in_transit(0, b"k"));
+        assert!(!d.locked().stripe(0).end_transfer(0, b"k"));
+        d.locked().stripe(0).begin_transfer(0, b"k");
         change(&mut d, b"2");
-        assert!(d.locked().shard(0).end_transfer(0, b"k") && !flag.load(Ordering::Relaxed));
-        d.locked().shard(0).unwatch(0, b"k", &flag);
-        assert_eq!(d.locked().shard(0).interest(), (0, 0));
+        assert!(d.locked().stripe(0).end_transfer(0, b"k") && !flag.load(Ordering::Relaxed));
+        d.locked().stripe(0).unwatch(0, b"k", &flag);
+        assert_eq!(d.locked().stripe(0).interest(), (0, 0));
     }
 }

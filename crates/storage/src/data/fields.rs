@@ -35,7 +35,7 @@ impl Data<'_, '_> {
     /// Removes or shows the hidden elements of a key that has been found. Returns the key's new position.
     #[inline(always)]
     pub(super) fn prepare_for_write(&mut self, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
-        match self.locked.shard(s).dbs[self.db as usize].fields.is_empty() {
+        match self.locked.stripe(s).dbs[self.db as usize].fields.is_empty() {
             true => Some((s, pos)),
             false => self.clear_hidden(s, pos, key),
         }
@@ -47,7 +47,7 @@ impl Data<'_, '_> {
             (s, pos) = self.find(key)?;
         }
         // A reader on another thread may have hidden elements at a later time than this command's.
-        match self.locked.shard(s).dbs[self.db as usize]
+        match self.locked.stripe(s).dbs[self.db as usize]
             .table
             .get_mut_unmeasured(pos)
             .value_mut()
@@ -62,17 +62,17 @@ impl Data<'_, '_> {
     /// Returns `true` if a lookup has hidden expired elements that a further lookup would remove.
     fn has_more_to_remove(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
-        let d = &self.locked.shard(s).dbs[db];
+        let d = &self.locked.stripe(s).dbs[db];
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && (d.table.get(pos).next_element_expiry()).is_some_and(|next| next.at_ms <= now_ms)
     }
 
     /// Handles any expired elements of the key that is being looked up. This slow path runs whenever some key in the
-    /// same shard and database has expired elements.
+    /// same stripe and database has expired elements.
     #[cold]
     pub(super) fn expire_fields(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
-        let entry = self.locked.shard(s).dbs[db as usize].table.get(pos);
+        let entry = self.locked.stripe(s).dbs[db as usize].table.get(pos);
         let next = entry.next_element_expiry();
         let is_live = request::uninterrupted(|| match next {
             None => true,
@@ -88,13 +88,13 @@ impl Data<'_, '_> {
         Expiring<E>: Collection,
     {
         let (keyspace, now_ms, kind) = (self.keyspace(), self.now_ms, Expiring::<E>::KIND);
-        let shard = self.locked.shard(s);
-        let before = shard.dbs[db as usize].table.get(pos).next_element_expiry();
+        let stripe = self.locked.stripe(s);
+        let before = stripe.dbs[db as usize].table.get(pos).next_element_expiry();
         let removes = self.on_expired == OnExpired::Remove && before.is_some_and(|next| next.at_ms <= now_ms);
         if removes {
-            super::save_pre_image(shard, db, pos);
+            super::save_pre_image(stripe, db, pos);
         }
-        let d = &mut shard.dbs[db as usize];
+        let d = &mut stripe.dbs[db as usize];
         let value = Expiring::<E>::of_mut(d.table.get_mut_unmeasured(pos).value_mut())
             .expect("the caller checked the type");
         if !removes {
@@ -131,7 +131,7 @@ impl Data<'_, '_> {
         drop(entry);
         let after = d.table.get(pos).next_element_expiry();
         keyspace.note_fields(d, key, before, after);
-        shard.touch(db, key);
+        stripe.touch(db, key);
         note_touched(self.effects, db, key);
         self.effects.expired_fields += fields.len() as u64;
         if wants_subkeys {

@@ -1,5 +1,5 @@
-//! Records the earlier states of keys while they are changed, and restores them (ADR 0086). The shards stay locked from
-//! the first change to the end, so nothing else sees the changes.
+//! Records the earlier states of keys while they are changed, and restores them (ADR 0086). The stripes stay locked
+//! from the first change to the end, so nothing else sees the changes.
 //!
 //! Every method of [`Data`] and [`super::Edit`] that changes a key writes to the journal, so a command declares nothing.
 //!
@@ -272,7 +272,7 @@ impl Data<'_, '_> {
     /// Undoes a change inside a value. A collection may be empty in between, so this does not use an edit.
     fn restore_part(&mut self, (s, pos): (u16, Pos), key: &[u8], old: OldState) {
         let keyspace = self.keyspace();
-        let d = &mut self.locked.shard(s).dbs[self.db as usize];
+        let d = &mut self.locked.stripe(s).dbs[self.db as usize];
         let mut entry = d.table.get_mut(pos);
         let before = (entry.next_element_expiry(), entry.counted_features());
         put_back(entry.value_mut(), old);

@@ -43,7 +43,7 @@ impl Data<'_, '_> {
         };
         entry.set_access(access.unwrap_or_else(|| self.access.fresh(self.now_ms)));
         let (s, _) = self.insert_as_is(db, key, entry);
-        if self.locked.shard(s).is_awaited(db, key) {
+        if self.locked.stripe(s).is_awaited(db, key) {
             self.effects.ready.push((db, key.into()));
         }
         true
@@ -57,13 +57,13 @@ mod tests {
 
     use super::*;
     use crate::effects::Effects;
-    use crate::keyspace::{Keyspace, ShardSet};
+    use crate::keyspace::{Keyspace, StripeSet};
 
     #[test]
     fn loading_inserts_keys_without_notifications() {
         let (keyspace, mut effects) = (Keyspace::new(2, 8), Effects::default());
         effects.event_mask = u16::MAX;
-        let (mut locked, mut rng) = (keyspace.lock(&ShardSet::All), SmallRng::seed_from_u64(1));
+        let (mut locked, mut rng) = (keyspace.lock(&StripeSet::All), SmallRng::seed_from_u64(1));
         let mut d = Data::new(&mut locked, 1, 1_000, &mut effects, &mut rng);
         assert!(d.load(b"k", NewValue::Text(b"old"), Some(5_000), Some(77), false));
         assert!(!d.load(b"k", NewValue::Text(b"new"), None, None, false));

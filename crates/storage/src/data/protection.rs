@@ -57,9 +57,9 @@ impl Data<'_, '_> {
         let Some((s, pos)) = self.locate(db, key) else {
             return;
         };
-        let shard = self.locked.shard(s);
-        save_pre_image(shard, db, pos);
-        let d = &mut shard.dbs[db as usize];
+        let stripe = self.locked.stripe(s);
+        save_pre_image(stripe, db, pos);
+        let d = &mut stripe.dbs[db as usize];
         let entry = d.table.get_mut_unmeasured(pos);
         (self.effects.journal).note(db, key, || OldState::Protection(entry.is_protected()));
         d.protected.remove(entry);

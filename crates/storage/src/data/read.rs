@@ -47,8 +47,8 @@ impl Data<'_, '_> {
     /// Returns the value of a live key, without side effects.
     fn live_value(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let h = self.hash(key);
-        let shard = self.locked.shard_ref(self.keyspace().shard_of(h.slot));
-        let table = &shard.dbs[self.db as usize].table;
+        let stripe = self.locked.stripe_ref(self.keyspace().stripe_of(h.slot));
+        let table = &stripe.dbs[self.db as usize].table;
         let (_, entry) = table.find_entry(h.hash, key)?;
         let over = entry.expire_at_ms().is_some_and(|at| at <= self.now_ms);
         (!over || self.on_expired == OnExpired::Ignore).then(|| entry.value())
@@ -75,7 +75,7 @@ impl Data<'_, '_> {
     /// Records an access to an entry, and returns the entry.
     #[inline(always)]
     pub(super) fn touch(&mut self, s: u16, pos: Pos) -> &Entry {
-        let entry = self.locked.shard(s).dbs[self.db as usize]
+        let entry = self.locked.stripe(s).dbs[self.db as usize]
             .table
             .get_mut_unmeasured(pos);
         self.access.record(entry, self.now_ms, self.rng);

@@ -13,7 +13,7 @@ use super::{Data, Expiry, WrongType, note_touched, record_change, save_pre_image
 use crate::effects::{Effects, Event};
 use crate::encoding::entry::{Entry, MAX_INLINE_BYTES};
 use crate::encoding::table::Pos;
-use crate::keyspace::Shard;
+use crate::keyspace::Stripe;
 use crate::numeric;
 use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 
@@ -72,7 +72,7 @@ impl StrRef<'_> {
 /// A guard for modifying a string in place. Nothing is recorded unless [`EditStr::finish`] is called.
 #[derive(Debug)]
 pub struct EditStr<'d> {
-    shard: &'d mut Shard,
+    stripe: &'d mut Stripe,
     effects: &'d mut Effects,
     db: u32,
     pos: Pos,
@@ -162,9 +162,9 @@ impl Data<'_, '_> {
         };
         let new = change(as_string(self.lend(s, pos))?)?;
         let db = self.db as usize;
-        let shard = self.locked.shard(s);
-        save_pre_image(shard, self.db, pos);
-        let table = &mut shard.dbs[db].table;
+        let stripe = self.locked.stripe(s);
+        save_pre_image(stripe, self.db, pos);
+        let table = &mut stripe.dbs[db].table;
         let entry = table.get_mut_unmeasured(pos);
         let at = entry.expire_at_ms();
         if self.effects.journal.needs(self.db, key) || !entry.overwrite_int(new, at) {
@@ -173,7 +173,7 @@ impl Data<'_, '_> {
                 .swap_payload(Entry::new(key, Value::Int(new), at));
             self.effects.retire(self.db, key, old);
         }
-        record_change(shard, self.effects, self.db, key, event);
+        record_change(stripe, self.effects, self.db, key, event);
         Ok(new)
     }
 
@@ -188,9 +188,9 @@ impl Data<'_, '_> {
             return Ok(None);
         };
         let db = self.db;
-        let shard = self.locked.shard(s);
+        let stripe = self.locked.stripe(s);
         Ok(Some(EditStr {
-            shard,
+            stripe,
             effects: self.effects,
             db,
             pos,
@@ -210,7 +210,9 @@ impl EditStr<'_> {
 
     /// Returns the current string.
     pub fn get(&self) -> StrRef<'_> {
-        match as_string(Some(self.shard.dbs[self.db as usize].table.get(self.pos).value())) {
+        match as_string(Some(
+            self.stripe.dbs[self.db as usize].table.get(self.pos).value(),
+        )) {
             Ok(Some(s)) => s,
             Ok(None) | Err(WrongType) => unreachable!("the type was checked when the Edit was created"),
         }
@@ -224,8 +226,8 @@ impl EditStr<'_> {
     /// Calls `change` on the string. `change` returns `(modified, result)`, and the edit is recorded only if `modified`
     /// is true. No keyspace event is emitted if `event` is `None`.
     pub fn finish_if<R>(self, event: Option<Event>, change: impl FnOnce(&mut Vec<u8>) -> (bool, R)) -> R {
-        save_pre_image(self.shard, self.db, self.pos);
-        let mut entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);
+        save_pre_image(self.stripe, self.db, self.pos);
+        let mut entry = self.stripe.dbs[self.db as usize].table.get_mut(self.pos);
         (self.effects.journal).note(self.db, self.key, || old_text(&mut entry, &self.touches));
         if let ValueMut::Heap(text) = entry.value_mut() {
             text.note(&self.touches);
@@ -234,7 +236,7 @@ impl EditStr<'_> {
             edit_text(&mut entry, change).expect("the type was checked when the Edit was created");
         drop(entry);
         if changed {
-            self.shard.touch(self.db, self.key);
+            self.stripe.touch(self.db, self.key);
             note_touched(self.effects, self.db, self.key);
             self.effects.dirty += 1;
             if let Some(event) = event {

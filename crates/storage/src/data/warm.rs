@@ -106,7 +106,7 @@ impl Data<'_, '_> {
         let Some((s, pos)) = self.find_if(key, has_records) else {
             return Ok(());
         };
-        let mut entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
+        let mut entry = self.locked.stripe(s).dbs[self.db as usize].table.get_mut(pos);
         let warming = &mut self.effects.warming;
         loop {
             let mut needed = NeededNodes::new(key, warming.max_bytes);
@@ -133,8 +133,8 @@ impl Data<'_, '_> {
     #[inline]
     fn find_if(&self, key: &[u8], test: impl Fn(&Entry) -> bool) -> Option<(u16, Pos)> {
         let h = self.hash(key);
-        let s = self.keyspace().shard_of(h.slot);
-        let table = &self.locked.shard_ref(s).dbs[self.db as usize].table;
+        let s = self.keyspace().stripe_of(h.slot);
+        let table = &self.locked.stripe_ref(s).dbs[self.db as usize].table;
         let (pos, entry) = table.find_entry(h.hash, key).filter(|(_, entry)| test(entry))?;
         let is_expired = entry.expire_at_ms().is_some_and(|at| at <= self.now_ms);
         (!is_expired || self.on_expired == OnExpired::Ignore).then_some((s, pos))
@@ -148,7 +148,7 @@ impl Data<'_, '_> {
         }
         let (db, warming) = (self.db, &mut self.effects.warming);
         let values = places.iter().filter_map(|&(s, pos)| {
-            let entry = self.locked.shard_ref(s).dbs[db as usize].table.get(pos);
+            let entry = self.locked.stripe_ref(s).dbs[db as usize].table.get(pos);
             entry.cold()
         });
         if places.len() > 1
@@ -162,14 +162,14 @@ impl Data<'_, '_> {
             return Err(WarmError::Pending);
         }
         for (s, pos) in places {
-            let shard = self.locked.shard(s);
-            let mut entry = shard.dbs[db as usize].table.get_mut(pos);
+            let stripe = self.locked.stripe(s);
+            let mut entry = stripe.dbs[db as usize].table.get_mut(pos);
             let Some(cold) = entry.cold() else { continue };
             let hot = Entry::new(entry.key(), uninterrupted(|| cold.load())?, entry.expire_at_ms());
             warming.warmed.push((entry.key().into(), entry.access()));
             let copy = entry.swap_payload(hot);
             drop(entry);
-            shard.keep_copy(db, copy);
+            stripe.keep_copy(db, copy);
         }
         Ok(())
     }

@@ -39,14 +39,14 @@ fn store(keyspace: &Keyspace, db: usize, value: Value) {
     let mut table = KeyTable::default();
     let hash = |key: &[u8]| keyspace.table_hash(key);
     table.insert(hash(b"key"), Entry::new(b"key", value, Some(7)), hash);
-    keyspace.lock_one(0).shard(0).dbs[db].table = table;
+    keyspace.lock_one(0).stripe(0).dbs[db].table = table;
 }
 
 /// Returns `(memory address, contents)` for every key name and every element.
 fn contents(keyspace: &Keyspace) -> Vec<(usize, Vec<u8>)> {
     let mut locked = keyspace.lock_one(0);
     let mut items = Vec::new();
-    for entry in locked.shard(0).dbs.iter().flat_map(|db| db.table.iter()) {
+    for entry in locked.stripe(0).dbs.iter().flat_map(|db| db.table.iter()) {
         items.push(Item::Bytes(entry.key()));
         match entry.value() {
             ValueRef::Str { bytes, .. } => items.push(Item::Bytes(bytes)),
@@ -124,7 +124,7 @@ fn an_unfinished_key_may_be_replaced_by_any_smaller_value() {
 }
 
 #[test]
-fn a_pass_does_not_wait_for_a_locked_shard() {
+fn a_pass_does_not_wait_for_a_locked_stripe() {
     let keyspace = Keyspace::new(1, 1);
     let mut pass = forced_pass();
     let locked = keyspace.lock_one(0);

@@ -420,7 +420,7 @@ impl Entry {
     }
 
     /// Returns the entry's snapshot generation number (its epoch). A running snapshot still has to save every entry
-    /// whose epoch differs from the shard's epoch. See [`crate::snapshot`].
+    /// whose epoch differs from the stripe's epoch. See [`crate::snapshot`].
     #[inline]
     pub fn epoch(&self) -> u8 {
         (self.word4() >> 24) as u8

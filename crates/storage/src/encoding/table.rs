@@ -1,4 +1,4 @@
-//! The key table for one database in one shard: linear hashing (Litwin 1980) with cache-line buckets.
+//! The key table for one database in one stripe: linear hashing (Litwin 1980) with cache-line buckets.
 //!
 //! ```text
 //! chunks:  [ 64 buckets ][ 64 buckets ][ ... ]      grows one bucket at a time, never fully rehashed
@@ -142,7 +142,7 @@ impl Drop for EntryMut<'_> {
     }
 }
 
-/// The hash table of keys for one database in one shard. Its entries count as data (ADR 0085).
+/// The hash table of keys for one database in one stripe. Its entries count as data (ADR 0085).
 #[derive(Default)]
 pub struct KeyTable {
     chunks: Vec<BucketChunk>,
@@ -636,7 +636,7 @@ impl KeyTable {
         }
         let chunk = self.chunks.last_mut().expect("pushed above or partly filled");
         if chunk.buckets.len() == chunk.buckets.capacity() {
-            // Grow the capacity in small steps to avoid unused buckets. In a shard with 2,000 keys, half a chunk of
+            // Grow the capacity in small steps to avoid unused buckets. In a stripe with 2,000 keys, half a chunk of
             // unused buckets would waste one byte per key.
             chunk
                 .buckets

@@ -37,8 +37,8 @@ impl Cache {
     }
 
     fn with<R>(&mut self, db: u32, key: &str, run: impl FnOnce(&mut Data<'_, '_>, &[u8]) -> R) -> R {
-        let shard = self.keyspace.shard_of(self.keyspace.hash(key.as_bytes()).slot);
-        let (mut locked, mut effects) = (self.keyspace.lock_one(shard), Effects::default());
+        let stripe = self.keyspace.stripe_of(self.keyspace.hash(key.as_bytes()).slot);
+        let (mut locked, mut effects) = (self.keyspace.lock_one(stripe), Effects::default());
         let mut data = Data::new(&mut locked, db, self.rules.now_ms, &mut effects, &mut self.rng);
         data.access = AccessPolicy {
             lfu: self.rules.policy.is_lfu(),
@@ -145,7 +145,7 @@ fn more_samples_choose_older_keys() {
 }
 
 #[test]
-fn old_keys_go_first_however_they_are_spread_over_shards_and_databases() {
+fn old_keys_go_first_however_they_are_spread_over_stripes_and_databases() {
     for (old_db, old, new) in [(0, "{tag}old", "new"), (0, "old", "{tag}new"), (1, "old", "new")] {
         let mut cache = Cache::new(AllKeysLru);
         (0..3000).for_each(|i| cache.set(old_db, &format!("{old}{i}"), Expiry::Clear));
@@ -191,7 +191,7 @@ fn a_candidate_is_spared_if_it_is_used_or_loses_its_expiry() {
         (0..1000).for_each(|i| cache.set(0, &i.to_string(), Expiry::Clear));
         let chosen = cache
             .evictor
-            .next_candidate(&cache.keyspace, cache.rules, SlowShards::Wait);
+            .next_candidate(&cache.keyspace, cache.rules, SlowStripes::Wait);
         assert!(chosen.is_none(), "{policy:?}");
     }
 }

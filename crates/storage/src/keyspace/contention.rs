@@ -7,7 +7,8 @@
 //! so that the connections which use it can come together on fewer threads (ADR 0088).
 //!
 //! A lock is not fair: a thread that unlocks and locks again wins against a parked thread, which needs time to wake up.
-//! Background work locks the same shard many times in a row, so it must [let such threads pass](ParkedThreads::let_pass).
+//! Background work locks the same stripe many times in a row, so it must [let such threads
+//! pass](ParkedThreads::let_pass).
 //!
 //! Must not know: what the locks protect.
 
@@ -88,7 +89,7 @@ pub(super) fn lock_for<'l, T>(
     Some(guard)
 }
 
-/// Returns the number of a shard whose lock this thread has found saturated since the last call.
+/// Returns the number of a stripe whose lock this thread has found saturated since the last call.
 pub fn take_saturated_lock() -> Option<u16> {
     SATURATED_LOCK.take()
 }
@@ -155,7 +156,7 @@ mod tests {
         assert!(saturates(&[(0, 15, 20)]), "scripts on one key");
         assert!(
             saturates(&[(0, 80, 0), (7, 1, 120)]),
-            "long scripts that lock all shards"
+            "long scripts that lock all stripes"
         );
         assert!(!saturates(&[(0, 2, 12)]), "most of the time goes to the sockets");
         assert!(!saturates(&[(0, 900, 1000)]), "a long wait now and then");

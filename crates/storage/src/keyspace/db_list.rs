@@ -1,4 +1,4 @@
-//! The databases of one shard.
+//! The databases of one stripe.
 //!
 //! Must not know: what a database contains.
 
@@ -7,10 +7,10 @@ use std::ops::{Index, IndexMut};
 use std::slice::Iter;
 
 /// One value per database, indexed by database number. Most clients use database 0, so its value is stored inline,
-/// next to the shard's lock. That saves a cache miss in each lookup.
+/// next to the stripe's lock. That saves a cache miss in each lookup.
 ///
 /// The other values are created by the first mutable access to them or to a higher number. Until then they read as
-/// `T::default()`, and iterators leave them out. Fifteen unused databases in 512 shards would take 1 MB.
+/// `T::default()`, and iterators leave them out. Fifteen unused databases in 512 stripes would take 1 MB.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct DbList<T> {

@@ -1,6 +1,6 @@
 //! Key hashes that are computed once and reused for prefetching, locking and lookups.
 //!
-//! Must not know: commands, shards.
+//! Must not know: commands, stripes.
 
 use std::cell::Cell;
 

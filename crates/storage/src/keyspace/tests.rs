@@ -5,30 +5,30 @@ use std::thread;
 
 use super::*;
 
-fn set(shards: &[u16]) -> ShardSet {
-    let mut set = ShardSet::none();
-    shards.iter().for_each(|&s| set.add(s));
+fn set(stripes: &[u16]) -> StripeSet {
+    let mut set = StripeSet::none();
+    stripes.iter().for_each(|&s| set.add(s));
     set
 }
 
-/// Simulates a script that writes to `shard`. Each call adds a dummy blocked client to the shard, so the test can count
-/// those clients to get the number of writes.
-fn count(locked: &mut Locked<'_>, shard: u16) {
+/// Simulates a script that writes to `stripe`. Each call adds a dummy blocked client to the stripe, so the test can
+/// count those clients to get the number of writes.
+fn count(locked: &mut Locked<'_>, stripe: u16) {
     static CLASSES: AtomicU64 = AtomicU64::new(0);
     let place = WaitTicket {
         class: CLASSES.fetch_add(1, Ordering::Relaxed),
         ticket: 0,
     };
     let client: Waiting = Arc::new(());
-    locked.shard(shard).wait_for(0, b"k", place, &client);
+    locked.stripe(stripe).wait_for(0, b"k", place, &client);
 }
 
 #[test]
 fn concurrent_locking_never_deadlocks_or_loses_updates() {
-    const SHARDS: u16 = 16;
+    const STRIPES: u16 = 16;
     const ROUNDS: u16 = 400;
     const THREADS: u16 = 8;
-    let keyspace = Keyspace::new(1, SHARDS as usize);
+    let keyspace = Keyspace::new(1, STRIPES as usize);
     let begin = Barrier::new(THREADS as usize);
     let done: Vec<[u64; 2]> = thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
@@ -38,10 +38,10 @@ fn concurrent_locking_never_deadlocks_or_loses_updates() {
                     begin.wait();
                     let mut done = [0, 0];
                     for i in 0..ROUNDS {
-                        let (a, b) = ((t * 5 + i * 3) % SHARDS, (t * 11 + i * 7) % SHARDS);
+                        let (a, b) = ((t * 5 + i * 3) % STRIPES, (t * 11 + i * 7) % STRIPES);
                         let mut locked = match i % 4 {
-                            0 => keyspace.lock(&ShardSet::All),
-                            1 => keyspace.lock(&set(&[a, b, (a + b) % SHARDS])),
+                            0 => keyspace.lock(&StripeSet::All),
+                            1 => keyspace.lock(&set(&[a, b, (a + b) % STRIPES])),
                             _ => keyspace.lock(&set(&[a])),
                         };
                         count(&mut locked, a);
@@ -58,10 +58,10 @@ fn concurrent_locking_never_deadlocks_or_loses_updates() {
             .collect();
         threads.into_iter().map(|t| t.join().unwrap()).collect()
     });
-    let mut locked = keyspace.lock(&ShardSet::All);
+    let mut locked = keyspace.lock(&StripeSet::All);
     let counted: usize = locked
         .each()
-        .map(|(_, shard)| shard.queue(0, b"k").map_or(0, |queue| queue.fronts().count()))
+        .map(|(_, stripe)| stripe.queue(0, b"k").map_or(0, |queue| queue.fronts().count()))
         .sum();
     assert_eq!(counted as u64, done.iter().flatten().sum::<u64>());
     assert!(done.iter().any(|[_, second]| *second > 0));
@@ -73,14 +73,14 @@ fn a_wait_gives_up_when_asked() {
     let held = keyspace.lock_one(2);
     let give_up = AtomicBool::new(true);
     assert!(keyspace.lock_one_unless(2, &give_up).is_none());
-    assert!(keyspace.lock_unless(&ShardSet::All, &give_up).is_none());
+    assert!(keyspace.lock_unless(&StripeSet::All, &give_up).is_none());
     assert!(keyspace.lock_unless(&set(&[1, 2]), &give_up).is_none());
     assert!(
         keyspace.lock_one_unless(1, &give_up).is_some(),
         "it need not wait"
     );
     drop(held);
-    assert!(keyspace.lock_unless(&ShardSet::All, &give_up).is_some());
+    assert!(keyspace.lock_unless(&StripeSet::All, &give_up).is_some());
 }
 
 #[test]

@@ -320,7 +320,7 @@ pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32
     }
 }
 
-/// Queues a large value that the scan has reached, so that the scan can write it after unlocking the shard.
+/// Queues a large value that the scan has reached, so that the scan can write it after unlocking the stripe.
 pub(super) fn defer(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     if let Some(image) = set_aside(cut, entry, epoch, db, cut_db) {
         cut.push(image, false);

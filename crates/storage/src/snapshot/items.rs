@@ -1,6 +1,6 @@
 //! The types used to pass data from the encodings to a snapshot.
 //!
-//! Must not know: values, shards.
+//! Must not know: values, stripes.
 
 /// A key and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]

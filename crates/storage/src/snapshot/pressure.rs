@@ -27,8 +27,8 @@ pub enum Pressure {
     Full,
 }
 
-/// A listener for changes in the snapshot's memory pressure. It is called while shards are locked, so it must neither
-/// block nor lock any shard.
+/// A listener for changes in the snapshot's memory pressure. It is called while stripes are locked, so it must neither
+/// block nor lock any stripe.
 pub trait PressureWatcher: Send + Sync + Debug {
     /// Reports the new pressure level.
     fn set(&self, pressure: Pressure);

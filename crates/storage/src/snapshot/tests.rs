@@ -10,7 +10,7 @@ use super::{Element, KeyMeta, SnapshotError, SnapshotSink, WalkProgress, Walker}
 use crate::data::{Data, Expiry};
 use crate::effects::{Effects, Event};
 use crate::encoding::quicklist::ListEnd;
-use crate::keyspace::{Keyspace, ShardSet};
+use crate::keyspace::{Keyspace, StripeSet};
 use crate::types::hash::{Hash, HashLimits};
 use crate::types::list::{List, ListLimits};
 use crate::types::set::{Set, SetLimits};
@@ -140,8 +140,8 @@ impl SnapshotSink for Recorder {
 
 fn keyspace_contents(keyspace: &Keyspace) -> KeyspaceContents {
     let mut all = KeyspaceContents::new();
-    for (_, shard) in keyspace.lock(&ShardSet::All).each() {
-        for (db, part) in shard.dbs.iter().enumerate() {
+    for (_, stripe) in keyspace.lock(&StripeSet::All).each() {
+        for (db, part) in stripe.dbs.iter().enumerate() {
             for entry in part.table.iter() {
                 let value = (entry.expire_at_ms(), plain(entry.value()));
                 all.insert((db as u32, entry.key().to_vec()), value);
@@ -155,7 +155,7 @@ const CHANGE: Event = Event::SET;
 
 /// Runs one random command. Uses only a few keys, so that big collections change often.
 fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
-    let mut locked = keyspace.lock(&ShardSet::All);
+    let mut locked = keyspace.lock(&StripeSet::All);
     let mut effects = Effects::default();
     let mut own = SmallRng::seed_from_u64(rng.random());
     let mut d = Data::new(&mut locked, rng.random_range(0..2), now, &mut effects, &mut own);
@@ -305,7 +305,7 @@ fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
 
 /// Creates collections that are large enough to be scanned incrementally.
 fn fill(keyspace: &Keyspace, rng: &mut SmallRng) {
-    let mut locked = keyspace.lock(&ShardSet::All);
+    let mut locked = keyspace.lock(&StripeSet::All);
     let mut effects = Effects::default();
     let mut own = SmallRng::seed_from_u64(1);
     for n in 0..6 {
@@ -344,7 +344,7 @@ fn snapshot_is_point_in_time() {
                 command(&keyspace, &mut rng, now);
             }
             let mut walker =
-                Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
+                Walker::begin(&mut keyspace.lock(&StripeSet::All)).expect("no other snapshot is running");
             let before = keyspace_contents(&keyspace);
             let mut sink = Recorder::default();
             let commands = rng.random_range(0..20);
@@ -386,7 +386,8 @@ fn aborted_snapshot_frees_its_images_and_fails() {
     let keyspace = Keyspace::new(2, 8);
     let mut rng = SmallRng::seed_from_u64(1);
     fill(&keyspace, &mut rng);
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
+    let mut walker =
+        Walker::begin(&mut keyspace.lock(&StripeSet::All)).expect("no other snapshot is running");
     let mut sink = Recorder::default();
     let cut = std::sync::Arc::clone(walker.cut());
     let mut now = NOW;
@@ -401,18 +402,18 @@ fn aborted_snapshot_frees_its_images_and_fails() {
     drop(walker);
     assert_eq!(cut.waiting_bytes(), 0);
     assert!(cut.peak_bytes() > 0);
-    let again = Walker::begin(&mut keyspace.lock(&ShardSet::All));
+    let again = Walker::begin(&mut keyspace.lock(&StripeSet::All));
     assert!(again.is_some());
 }
 
 #[test]
 fn only_one_snapshot_at_a_time() {
     let keyspace = Keyspace::new(1, 4);
-    let first = Walker::begin(&mut keyspace.lock(&ShardSet::All));
+    let first = Walker::begin(&mut keyspace.lock(&StripeSet::All));
     assert!(first.is_some());
-    assert!(Walker::begin(&mut keyspace.lock(&ShardSet::All)).is_none());
+    assert!(Walker::begin(&mut keyspace.lock(&StripeSet::All)).is_none());
     drop(first);
-    let second = Walker::begin(&mut keyspace.lock(&ShardSet::All));
+    let second = Walker::begin(&mut keyspace.lock(&StripeSet::All));
     assert!(second.is_some());
 }
 
@@ -420,17 +421,18 @@ fn only_one_snapshot_at_a_time() {
 fn aborted_snapshots_may_wrap_the_epoch() {
     let keyspace = Keyspace::new(1, 2);
     let set = |key: &str| {
-        let mut locked = keyspace.lock(&ShardSet::All);
+        let mut locked = keyspace.lock(&StripeSet::All);
         let (mut effects, mut rng) = (Effects::default(), SmallRng::seed_from_u64(1));
         let mut d = Data::new(&mut locked, 0, NOW, &mut effects, &mut rng);
         d.set_string(key.as_bytes(), b"v", Expiry::Clear, CHANGE);
     };
     for round in 0..600 {
         set(&format!("k{round}"));
-        let walker = Walker::begin(&mut keyspace.lock(&ShardSet::All));
+        let walker = Walker::begin(&mut keyspace.lock(&StripeSet::All));
         assert!(walker.is_some());
     }
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
+    let mut walker =
+        Walker::begin(&mut keyspace.lock(&StripeSet::All)).expect("no other snapshot is running");
     let mut sink = Recorder::default();
     while walker.step(&mut sink).expect("no state is lost") == WalkProgress::More {}
     assert_eq!(sink.seen.len(), 600);

@@ -15,11 +15,11 @@ use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
 use crate::encoding::undo::Undoable;
-use crate::keyspace::{Keyspace, Locked, Shard};
+use crate::keyspace::{Keyspace, Locked, Stripe};
 use crate::value::{Value, ValueMut, ValueRef};
 
 /// Minimum size of a long string, in bytes. The walker keeps a reference to a long string, and writes it to the sink
-/// only after unlocking the shard.
+/// only after unlocking the stripe.
 const LONG_STRING_BYTES: usize = 32 << 10;
 /// Maximum number of keys processed in one scan step. Within a big collection, the limit applies to elements instead.
 const SLICE_ENTRIES: usize = if cfg!(test) { 16 } else { 256 };
@@ -31,12 +31,12 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 /// A scanner that reads the data as it was when the scanner was created.
 ///
 /// If a `Walker` is dropped before it finishes, all snapshot state is cleaned up and the next snapshot can start
-/// immediately. The cleanup locks the shards, so the thread that drops the `Walker` must not hold any shard lock.
+/// immediately. The cleanup locks the stripes, so the thread that drops the `Walker` must not hold any stripe lock.
 #[derive(Debug)]
 pub struct Walker<'k> {
     keyspace: &'k Keyspace,
     cut: Arc<SnapshotCut>,
-    next_shard: u16,
+    next_stripe: u16,
     /// The `UndoOrigin::id` of the big collection that is currently being written to the sink.
     open: Option<u64>,
     /// The records on disk that have not been looked up yet.
@@ -48,25 +48,25 @@ pub struct Walker<'k> {
 }
 
 impl<'k> Walker<'k> {
-    /// Starts a snapshot of the current keyspace. The call takes only microseconds. `locked` must hold all shards.
+    /// Starts a snapshot of the current keyspace. The call takes only microseconds. `locked` must hold all stripes.
     /// Returns `None` if another snapshot is running.
     ///
     /// # Panics
-    /// Panics if any shard is not locked.
+    /// Panics if any stripe is not locked.
     pub fn begin(locked: &mut Locked<'k>) -> Option<Self> {
-        assert!(locked.holds_all(), "starting a snapshot locks every shard");
+        assert!(locked.holds_all(), "starting a snapshot locks every stripe");
         if locked.keyspace().running_snapshot().is_some() {
             return None;
         }
         let cut = Arc::new(SnapshotCut::default());
-        for (_, shard) in locked.each() {
-            shard.begin_snapshot(&cut);
+        for (_, stripe) in locked.each() {
+            stripe.begin_snapshot(&cut);
         }
         locked.keyspace().set_running_snapshot(&cut);
         Some(Self {
             keyspace: locked.keyspace(),
             cut,
-            next_shard: 0,
+            next_stripe: 0,
             open: None,
             sweep: locked.keyspace().cold_store.get().map(|store| store.sweep()),
             images: VecDeque::new(),
@@ -89,12 +89,12 @@ impl<'k> Walker<'k> {
         self.cut.failed.get().copied()
     }
 
-    /// Returns the progress as (shards scanned, total shards).
+    /// Returns the progress as (stripes scanned, total stripes).
     pub fn position(&self) -> (usize, usize) {
-        (self.next_shard as usize, self.keyspace.shard_count())
+        (self.next_stripe as usize, self.keyspace.stripe_count())
     }
 
-    /// Performs one short scan step. Locks at most one shard, and releases it before returning.
+    /// Performs one short scan step. Locks at most one stripe, and releases it before returning.
     pub fn step(&mut self, sink: &mut impl SnapshotSink) -> Result<WalkProgress, SnapshotError> {
         self.cut.pressure.check_for_drop();
         if let Some(error) = self.cut.failed.get() {
@@ -131,7 +131,7 @@ impl<'k> Walker<'k> {
             }
             return Ok(WalkProgress::More);
         }
-        let is_scan_over = self.next_shard as usize == self.keyspace.shard_count();
+        let is_scan_over = self.next_stripe as usize == self.keyspace.stripe_count();
         if let Some(image) = self.cut.long_images.lock().next(is_scan_over) {
             self.long = Some((image, PartCursor::default()));
             return Ok(WalkProgress::More);
@@ -140,8 +140,8 @@ impl<'k> Walker<'k> {
             self.sweep_records(sink)?;
             return Ok(WalkProgress::More);
         }
-        if (self.next_shard as usize) < self.keyspace.shard_count() {
-            self.walk_shard(sink);
+        if (self.next_stripe as usize) < self.keyspace.stripe_count() {
+            self.walk_stripe(sink);
             return Ok(WalkProgress::More);
         }
         // An abort in the meantime has emptied the queues.
@@ -218,11 +218,11 @@ impl<'k> Walker<'k> {
                 break;
             };
             let hash = self.keyspace.hash(record.key());
-            let number = self.keyspace.shard_of(hash.slot);
+            let number = self.keyspace.stripe_of(hash.slot);
             let mut locked = self.keyspace.lock_for_step(number);
-            let shard = locked.shard(number);
-            let (epoch, is_running) = (shard.epoch, shard.is_scanned_by(&self.cut));
-            let Some((db, pos)) = shard.find_record(hash.hash, record) else {
+            let stripe = locked.stripe(number);
+            let (epoch, is_running) = (stripe.epoch, stripe.is_scanned_by(&self.cut));
+            let Some((db, pos)) = stripe.find_record(hash.hash, record) else {
                 continue;
             };
             let entry = db.table.get_mut_unmeasured(pos);
@@ -250,32 +250,32 @@ impl<'k> Walker<'k> {
         Ok(())
     }
 
-    /// Scans the next batch of keys in the first unfinished shard.
-    fn walk_shard(&mut self, sink: &mut impl SnapshotSink) {
-        let mut locked = self.keyspace.lock_for_step(self.next_shard);
-        let shard = locked.shard(self.next_shard);
+    /// Scans the next batch of keys in the first unfinished stripe.
+    fn walk_stripe(&mut self, sink: &mut impl SnapshotSink) {
+        let mut locked = self.keyspace.lock_for_step(self.next_stripe);
+        let stripe = locked.stripe(self.next_stripe);
         let end = sink.written() + SLICE_BYTES;
         let mut visited = 0;
-        while let Some(db) = shard.dbs.iter().position(|db| db.unwalked.is_some()) {
-            while let Some(cursor) = shard.dbs[db].unwalked {
+        while let Some(db) = stripe.dbs.iter().position(|db| db.unwalked.is_some()) {
+            while let Some(cursor) = stripe.dbs[db].unwalked {
                 if visited >= SLICE_ENTRIES || sink.written() >= end {
                     return;
                 }
                 visited += 1;
-                let (epoch, cut_db) = (shard.epoch, shard.dbs[db].cut_db);
-                let next = shard.dbs[db].table.walk(cursor, |entry| {
+                let (epoch, cut_db) = (stripe.epoch, stripe.dbs[db].cut_db);
+                let next = stripe.dbs[db].table.walk(cursor, |entry| {
                     if entry.epoch() != epoch {
                         // A packed value is copied, but the sink does not see it yet.
                         visited += 1 + entry.cold().map_or(0, |cold| cold.data().len() >> 10);
                         take(&self.cut, entry, epoch, db as u32, cut_db, sink);
                     }
                 });
-                shard.dbs[db].unwalked = (next != 0).then_some(next);
+                stripe.dbs[db].unwalked = (next != 0).then_some(next);
             }
         }
-        shard.end_snapshot();
-        shard.unfinished = 0;
-        self.next_shard += 1;
+        stripe.end_snapshot();
+        stripe.unfinished = 0;
+        self.next_stripe += 1;
     }
 
     /// Writes the former contents of a flushed database.
@@ -301,7 +301,7 @@ impl<'k> Walker<'k> {
 
     /// Returns this snapshot's generation number. Entries that carry this number have already been saved.
     fn keyspace_epoch(&self) -> Option<u8> {
-        Some(self.keyspace.lock_one(0).shard(0).epoch)
+        Some(self.keyspace.lock_one(0).stripe(0).epoch)
     }
 
     /// Writes the header and the first batch of elements of a big collection to the sink. Returns `true` if no elements
@@ -339,7 +339,8 @@ impl<'k> Walker<'k> {
         id: u64,
         f: impl FnOnce(&mut dyn Undoable) -> Result<R, SnapshotError>,
     ) -> Result<R, SnapshotError> {
-        // The collection may be renamed between looking up its location and locking its shard. If so, look it up again.
+        // The collection may be renamed between looking up its location and locking its stripe. If so, look it up
+        // again.
         loop {
             let place = self.cut.bigs.lock().get(&id).cloned();
             let Some((db, key)) = place else {
@@ -349,9 +350,9 @@ impl<'k> Walker<'k> {
                 return f(big.ok_or(SnapshotError::Lost)?);
             };
             let hash = self.keyspace.hash(&key);
-            let number = self.keyspace.shard_of(hash.slot);
+            let number = self.keyspace.stripe_of(hash.slot);
             let mut locked = self.keyspace.lock_for_step(number);
-            let table = &mut locked.shard(number).dbs[db as usize].table;
+            let table = &mut locked.stripe(number).dbs[db as usize].table;
             if let Some(pos) = table.find(hash.hash, &key)
                 && let Some(big) = table.get_mut(pos).value_mut().into_undoable_open()
                 && big.origin().is_some_and(|origin| origin.id == id)
@@ -369,10 +370,10 @@ impl Drop for Walker<'_> {
     fn drop(&mut self) {
         self.cut.over.store(true, Ordering::Release);
         self.cut.pressure.close();
-        for number in self.next_shard..self.keyspace.shard_count() as u16 {
+        for number in self.next_stripe..self.keyspace.stripe_count() as u16 {
             self.keyspace
                 .lock_one(number)
-                .shard(number)
+                .stripe(number)
                 .end_snapshot_of(&self.cut);
         }
         // Writers have stopped saving old values for this snapshot, so those values can be freed.
@@ -409,11 +410,11 @@ fn take(
     sink.value(&meta_of(entry, cut_db), entry.value());
 }
 
-impl Shard {
+impl Stripe {
     fn begin_snapshot(&mut self, cut: &Arc<SnapshotCut>) {
-        // An entry counts as saved if its `epoch` equals the shard's epoch. An aborted snapshot leaves some entries
-        // with an old epoch. If the shard's 8-bit epoch wrapped around to that value, those entries would wrongly count
-        // as saved. Reset all entries before that can happen.
+        // An entry counts as saved if its `epoch` equals the stripe's epoch. An aborted snapshot leaves some entries
+        // with an old epoch. If the stripe's 8-bit epoch wrapped around to that value, those entries would wrongly
+        // count as saved. Reset all entries before that can happen.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
             for db in self.dbs.iter_mut() {

@@ -18,7 +18,7 @@ pub trait ExtensionValue: Any + Debug + Send + Sync {
     fn elements(&self) -> usize;
     /// Returns a copy for COPY, which shares no memory with this value.
     fn deep_copy(&self) -> Extension;
-    /// Returns a copy for a snapshot. The shard is locked during this call, so a large value must share its
+    /// Returns a copy for a snapshot. The stripe is locked during this call, so a large value must share its
     /// memory with the copy (copy-on-write).
     fn duplicate(&self) -> Extension;
     /// Estimates how many bytes of new memory `duplicate` allocates. These bytes count toward `reserve-shares snapshot`.

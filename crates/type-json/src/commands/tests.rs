@@ -6,7 +6,7 @@ use holdfast_commands::limits::Limits;
 use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, StripeSet};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -28,7 +28,7 @@ impl JsonFixture {
     fn with_data<R>(&self, effects: &mut Effects, use_data: impl FnOnce(Data<'_, '_>) -> R) -> R {
         let mut rng = SmallRng::seed_from_u64(1);
         use_data(Data::new(
-            &mut self.0.lock(&ShardSet::All),
+            &mut self.0.lock(&StripeSet::All),
             0,
             0,
             effects,

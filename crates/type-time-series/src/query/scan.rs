@@ -1,14 +1,14 @@
 //! Finds the series of one server that match a query, and reads them.
 //!
-//! It locks all shards, so that it sees all of a TS.MADD or nothing, but only to copy the pointers to the labels and chunks. It
-//! reads them afterwards, so a forbidden key fails the query before any sample can affect the reply.
+//! It locks all stripes, so that it sees all of a TS.MADD or nothing, but only to copy the pointers to the labels and
+//! chunks. It reads them afterwards, so a forbidden key fails the query before any sample can affect the reply.
 //!
 //! Must not know: the format of replies.
 
 use holdfast_commands::error::CmdError;
 use holdfast_commands::working_memory::WorkingMemory;
 use holdfast_storage::data::Collection;
-use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{Keyspace, Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 use serde::{Deserialize, Serialize};
 
@@ -26,10 +26,10 @@ const ITEM_BYTES: usize = 128;
 pub struct ScanScope<'a, 'k> {
     /// The keyspace.
     pub keyspace: &'k Keyspace,
-    /// All shards, if a transaction or script has locked them.
+    /// All stripes, if a transaction or script has locked them.
     pub locked: Option<&'a Locked<'k>>,
-    /// Locks some shards, or returns the error that ends the scan.
-    pub lock: &'a dyn Fn(&ShardSet) -> Result<Locked<'k>, CmdError>,
+    /// Locks some stripes, or returns the error that ends the scan.
+    pub lock: &'a dyn Fn(&StripeSet) -> Result<Locked<'k>, CmdError>,
     /// The database.
     pub db: u32,
     /// The time by which keys count as expired.
@@ -120,15 +120,15 @@ impl SeriesQuery {
     ) -> Result<Vec<FoundSeries>, CmdError> {
         let all = match scope.locked {
             Some(locked) => self.find_all(scope, locked)?,
-            None => self.find_all(scope, &(scope.lock)(&ShardSet::All)?)?,
+            None => self.find_all(scope, &(scope.lock)(&StripeSet::All)?)?,
         };
         all.into_iter().map(|found| self.read(found, memory)).collect()
     }
 
     fn find_all(&self, scope: &ScanScope<'_, '_>, locked: &Locked<'_>) -> Result<Vec<Match>, CmdError> {
         let (mut all, mut bytes) = (Vec::new(), 0);
-        for shard in 0..scope.keyspace.shard_count() as u16 {
-            let matches = self.scan_shard(scope, locked, shard)?;
+        for stripe in 0..scope.keyspace.stripe_count() as u16 {
+            let matches = self.scan_stripe(scope, locked, stripe)?;
             bytes += matches
                 .iter()
                 .map(|found| ITEM_BYTES + found.key.len())
@@ -141,17 +141,17 @@ impl SeriesQuery {
         Ok(all)
     }
 
-    /// Returns the matches of one shard.
-    fn scan_shard(
+    /// Returns the matches of one stripe.
+    fn scan_stripe(
         &self,
         scope: &ScanScope<'_, '_>,
         locked: &Locked<'_>,
-        shard: u16,
+        stripe: u16,
     ) -> Result<Vec<Match>, CmdError> {
         let mut matches = Vec::new();
         for key in self
             .filter
-            .candidates(&locked.shard_ref(shard).dbs[scope.db as usize].tags)
+            .candidates(&locked.stripe_ref(stripe).dbs[scope.db as usize].tags)
         {
             let (slot, series) = (key_slot(key), find_series(locked, scope.db, key, scope.now_ms));
             let Some(series) =
@@ -240,7 +240,7 @@ pub(crate) fn find_series<'l>(
     now_ms: i64,
 ) -> Option<&'l TimeSeries> {
     let hash = locked.keyspace().hash(key);
-    let table = &locked.shard_ref(locked.keyspace().shard_of(hash.slot)).dbs[db as usize].table;
+    let table = &locked.stripe_ref(locked.keyspace().stripe_of(hash.slot)).dbs[db as usize].table;
     let (_, entry) = table.find_entry(hash.hash, key)?;
     TimeSeries::of(entry.value()).filter(|_| entry.expire_at_ms().is_none_or(|at| at > now_ms))
 }

@@ -2,7 +2,7 @@
 
 use holdfast_storage::data::{Collection, Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -113,7 +113,7 @@ fn a_damaged_payload_is_refused_or_gives_a_series_that_can_be_used() {
 
 fn restore(fixture: &Fixture, key: &str, series: &TimeSeries) {
     for keyspace in [&fixture.primary, &fixture.replica] {
-        let (locked, effects) = (&mut keyspace.lock(&ShardSet::All), &mut Effects::default());
+        let (locked, effects) = (&mut keyspace.lock(&StripeSet::All), &mut Effects::default());
         let value = series.clone().into_value();
         Data::new(locked, 0, 0, effects, &mut SmallRng::seed_from_u64(1)).set(
             key.as_bytes(),

@@ -8,7 +8,7 @@ use super::Fixture;
 use crate::COMMANDS;
 use crate::filter::LabelFilter;
 
-/// Creates 100 series in one shard.
+/// Creates 100 series in one stripe.
 fn populated() -> Fixture {
     let mut fixture = Fixture::new();
     for n in 0..100 {
@@ -36,15 +36,15 @@ fn selected_labels_count_toward_the_memory_limit() {
 }
 
 #[test]
-fn a_list_is_not_looked_up_in_a_shard_with_fewer_series() {
+fn a_list_is_not_looked_up_in_a_stripe_with_fewer_series() {
     let keyspace = populated().primary;
-    let shard = keyspace.shard_of(key_slot(b"a"));
-    let locked = keyspace.lock_one(shard);
+    let stripe = keyspace.stripe_of(key_slot(b"a"));
+    let locked = keyspace.lock_one(stripe);
     for (values, candidates) in [(10, 1), (1000, 100)] {
         let list: String = (0..values).map(|n| format!("x{n},")).collect();
         let filter = LabelFilter::parse([format!("id=({list}7)").as_bytes()].into_iter()).unwrap();
         assert_eq!(
-            filter.candidates(&locked.shard_ref(shard).dbs[0].tags).len(),
+            filter.candidates(&locked.stripe_ref(stripe).dbs[0].tags).len(),
             candidates
         );
     }

@@ -1,45 +1,45 @@
-//! Narrowed shard locks (ADR 0038): no change is lost, and a thread with the shard lock sees all keys.
+//! Narrowed stripe locks (ADR 0038): no change is lost, and a thread with the stripe lock sees all keys.
 
 use std::sync::Arc;
 
-use holdfast_models::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_models::keyspace::{Keyspace, Locked, StripeSet};
 use shuttle::future::block_on;
 use shuttle::thread;
 
-/// Two keys of shard 0, and one of shard 1.
+/// Two keys of stripe 0, and one of stripe 1.
 const BIG: &[u8] = b"0big";
 const SMALL: &[u8] = b"0small";
 const OTHER: &[u8] = b"1other";
 
-fn shard_of(key: &[u8]) -> u16 {
+fn stripe_of(key: &[u8]) -> u16 {
     u16::from(key[0] % 2)
 }
 
 fn counter<'l>(locked: &'l mut Locked<'_>, key: &[u8]) -> &'l mut u32 {
-    let counters = &mut locked.shard(shard_of(key)).counters;
+    let counters = &mut locked.stripe(stripe_of(key)).counters;
     counters.get_mut(key).expect("the lock covers the key")
 }
 
 fn keyspace() -> Arc<Keyspace> {
     let keyspace = Keyspace::default();
     for key in [BIG, SMALL, OTHER] {
-        let shard = shard_of(key);
+        let stripe = stripe_of(key);
         keyspace
-            .lock_one(shard)
-            .shard(shard)
+            .lock_one(stripe)
+            .stripe(stripe)
             .counters
             .insert(key.into(), 0);
     }
     Arc::new(keyspace)
 }
 
-/// Starts a command that increments `keys`. They must be in different shards, in ascending order.
+/// Starts a command that increments `keys`. They must be in different stripes, in ascending order.
 fn increment(keyspace: &Arc<Keyspace>, keys: &'static [&[u8]], is_slow: bool) -> thread::JoinHandle<()> {
     let keyspace = Arc::clone(keyspace);
     thread::spawn(move || {
-        let shards: Vec<_> = keys.iter().map(|key| shard_of(key)).collect();
+        let stripes: Vec<_> = keys.iter().map(|key| stripe_of(key)).collect();
         let mut locked = loop {
-            if let Ok(locked) = keyspace.try_lock_keys(&shards, keys) {
+            if let Ok(locked) = keyspace.try_lock_keys(&stripes, keys) {
                 break locked;
             }
         };
@@ -64,7 +64,7 @@ fn commands_beside_a_slow_one_lose_no_change() {
             increment(&keyspace, &[BIG], false),
         ];
         let read_all = || {
-            let mut all = keyspace.lock(&ShardSet::All);
+            let mut all = keyspace.lock(&StripeSet::All);
             [BIG, SMALL, OTHER].map(|key| *counter(&mut all, key))
         };
         read_all();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_cluster_transactions::Mode;
-use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::key_positions::needs_all_stripes;
 use holdfast_commands::spec::{DatabaseArgs, Flags, Split};
 use holdfast_commands::split::{keys_of_sort_patterns, used_keys};
 use holdfast_engine::transactions::tentative::{self, DataCommand};
@@ -22,7 +22,7 @@ impl Attempt<'_> {
         let links = links.into_values().flatten().map(|link| link.name);
         match command.entry.spec.split {
             _ if command.entry.uses_all_keys() => self.flush(command).await,
-            _ if needs_all_shards(command.entry.spec, &command.frame()) => self.sort(command).await,
+            _ if needs_all_stripes(command.entry.spec, &command.frame()) => self.sort(command).await,
             Split::MoveElements => self.move_elements(command).await,
             Split::MoveMember => self.move_member(command).await,
             Split::Never

@@ -1,4 +1,4 @@
-//! The options HIGHLIGHT and SUMMARIZE of FT.SEARCH. They rewrite loaded values, after the shards are unlocked.
+//! The options HIGHLIGHT and SUMMARIZE of FT.SEARCH. They rewrite loaded values, after the stripes are unlocked.
 //!
 //! Must not know: the keyspace, replies.
 

@@ -87,8 +87,8 @@ impl ClusterCall<'_, '_> {
 
     fn has_keys(&self) -> bool {
         match self.locked {
-            Some(locked) => !(0..self.server.engine.keyspace.shard_count() as u16).all(|shard| {
-                let dbs = &locked.shard_ref(shard).dbs;
+            Some(locked) => !(0..self.server.engine.keyspace.stripe_count() as u16).all(|stripe| {
+                let dbs = &locked.stripe_ref(stripe).dbs;
                 dbs.iter().all(|db| db.table.is_empty())
             }),
             None => !self.server.engine.keyspace.is_empty(),

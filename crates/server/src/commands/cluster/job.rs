@@ -17,7 +17,7 @@ use holdfast_engine::routing::endpoint::ClientNetwork;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::{OwnedFrame, Proto, Reply};
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use super::super::{Call, ServerError, ServerResult};
 use super::admin;
@@ -40,7 +40,7 @@ pub struct ClusterCall<'a, 'k> {
     pub db: u32,
     /// How the client is connected.
     pub network: ClientNetwork,
-    /// The locks on all shards, when running inside EXEC or a script.
+    /// The locks on all stripes, when running inside EXEC or a script.
     pub locked: Option<&'a Locked<'k>>,
     /// The reply buffer.
     pub reply: &'a mut Reply,
@@ -212,7 +212,7 @@ fn is_watch_broken(call: &mut Call<'_, '_>) -> bool {
         return false;
     }
     let server = Arc::clone(call.server);
-    let mut locked = server.engine.keyspace.lock(&ShardSet::All);
+    let mut locked = server.engine.keyspace.lock(&StripeSet::All);
     call.session.watched_changed(&mut locked, call.w.now_ms)
 }
 

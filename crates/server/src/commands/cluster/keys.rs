@@ -32,7 +32,7 @@ pub fn count_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let keyspace = &ask.server.engine.keyspace;
     let count = match ask.locked {
         Some(locked) => slots::count(locked, ask.db, slot),
-        None => slots::count(&keyspace.lock_one(keyspace.shard_of(slot)), ask.db, slot),
+        None => slots::count(&keyspace.lock_one(keyspace.stripe_of(slot)), ask.db, slot),
     };
     ask.reply.int(count as i64);
     Ok(ClusterReply::Answered)
@@ -48,7 +48,7 @@ pub fn get_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let keys = match ask.locked {
         Some(locked) => ask.cluster.slot_cursor.keys(locked, ask.db, slot, most),
         None => {
-            let locked = keyspace.lock_one(keyspace.shard_of(slot));
+            let locked = keyspace.lock_one(keyspace.stripe_of(slot));
             ask.cluster.slot_cursor.keys(&locked, ask.db, slot, most)
         }
     };

@@ -116,12 +116,12 @@ pub(super) const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|flushslot",
         arity: -3,
-        flags: flags!(Flags: WRITE, ADMIN, NO_ASYNC_LOADING, ALL_SHARDS),
+        flags: flags!(Flags: WRITE, ADMIN, NO_ASYNC_LOADING, ALL_STRIPES),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Deletes this node's keys in a hash slot.",
-        complexity: "O(N) in the number of keys of the slot's keyspace shard",
+        complexity: "O(N) in the number of keys of the slot's stripe",
         args: &[
             Arg::integer("slot"),
             Arg::one_of(

@@ -24,12 +24,12 @@ pub(super) const TRIMSLOTS: ServerCommand = ServerCommand {
         name: "trimslots",
         arity: -5,
         scope: Scope::OneNode,
-        flags: flags!(Flags: WRITE, ALL_SHARDS, LOGGED),
+        flags: flags!(Flags: WRITE, ALL_STRIPES, LOGGED),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Server,
         since: "8.4.0",
         summary: "Deletes the keys of hash slots that this node does not serve.",
-        complexity: "O(N) in the number of keys of the slots' keyspace shards",
+        complexity: "O(N) in the number of keys of the slots' stripes",
         args: &[Arg::block(
             "ranges",
             &[

@@ -6,7 +6,7 @@ use holdfast_engine::execute;
 use holdfast_storage::cold::{ColdError, PartCursor};
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{Locked, StripeSet};
 use holdfast_storage::value::{ExtensionKind, Kind, ValueRef};
 
 use super::DONE;
@@ -14,7 +14,7 @@ use crate::commands::{Call, ServerResult};
 
 /// Handles DEBUG DIGEST. As in Redis, expired keys are included until they are removed.
 pub(super) fn all(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let digest = call.with_shards(&ShardSet::Some([0].into_iter().collect()), |locked, _| {
+    let digest = call.with_stripes(&StripeSet::Some([0].into_iter().collect()), |locked, _| {
         dataset(locked)
     })?;
     call.w.reply.simple(&digest.to_string());
@@ -40,14 +40,14 @@ pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// Returns the digest of all data. Locks one shard at a time, unless called inside a transaction.
+/// Returns the digest of all data. Locks one stripe at a time, unless called inside a transaction.
 fn dataset(locked: &mut Locked<'_>) -> Result<Digest, ColdError> {
     let mut sum = DatasetDigest::default();
     for db in 0..locked.keyspace().databases() {
         let mut open = false;
-        for shard in 0..locked.keyspace().shard_count() as u16 {
-            locked.switch_shard(shard);
-            for entry in locked.shard_ref(shard).dbs[db as usize].table.iter() {
+        for stripe in 0..locked.keyspace().stripe_count() as u16 {
+            locked.switch_stripe(stripe);
+            for entry in locked.stripe_ref(stripe).dbs[db as usize].table.iter() {
                 if !open {
                     sum.database(db);
                     open = true;

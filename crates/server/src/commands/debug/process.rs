@@ -16,7 +16,7 @@ use crate::commands::{Call, ServerError, ServerResult};
 /// Maximum duration of DEBUG SLEEP, which cannot be interrupted.
 const MAX_SLEEP: Duration = Duration::from_secs(3600);
 
-/// Sleeps with every shard locked, so that all clients stall at their next data command, as in Redis.
+/// Sleeps with every stripe locked, so that all clients stall at their next data command, as in Redis.
 pub(super) fn sleep(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let seconds = numeric::parse_f64(args.get(2)).unwrap_or(0.0);
     let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();

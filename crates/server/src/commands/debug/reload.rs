@@ -1,6 +1,6 @@
 //! DEBUG RELOAD and DEBUG LOADAOF.
 //!
-//! RELOAD saves, flushes and reloads the data. It holds all shard locks throughout, so other clients see it as atomic.
+//! RELOAD saves, flushes and reloads the data. It holds all stripe locks throughout, so other clients see it as atomic.
 //! LOADAOF reloads the data from the append-only file. Other clients get a LOADING error meanwhile.
 
 use std::sync::Arc;

@@ -26,8 +26,8 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
         for i in 0..count {
             let key = [prefix, format!(":{i}").as_bytes()].concat();
             let at = keyspace.hash(&key);
-            let shard = locked.shard(keyspace.shard_of(at.slot));
-            let table = &mut shard.dbs[db as usize].table;
+            let stripe = locked.stripe(keyspace.stripe_of(at.slot));
+            let table = &mut stripe.dbs[db as usize].table;
             if table.find(at.hash, &key).is_some() {
                 continue;
             }
@@ -38,13 +38,13 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
             let mut entry = Entry::new_str(&key, &value, None, false);
             entry.set_access(w.settings.access.fresh(w.now_ms));
             table.insert(at.hash, entry, |key| keyspace.table_hash(key));
-            shard.touch(db, &key);
+            stripe.touch(db, &key);
         }
     });
     call.ok()
 }
 
-/// Replies with the numbers of buckets and keys in a database, summed over all shards. Redis also reports the size of
+/// Replies with the numbers of buckets and keys in a database, summed over all stripes. Redis also reports the size of
 /// its `expires` table. Holdfast has no such table, because each key stores its own expiry time.
 pub(super) fn database_stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = args.int(2)?;
@@ -53,8 +53,8 @@ pub(super) fn database_stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerR
     }
     let (mut buckets, mut keys, mut volatile) = (0, 0, 0);
     call.with_all(|locked, _| {
-        for (_, shard) in locked.each() {
-            let table = &shard.dbs[db as usize].table;
+        for (_, stripe) in locked.each() {
+            let table = &stripe.dbs[db as usize].table;
             buckets += table.bucket_count();
             keys += table.len();
             volatile += table.volatile_len();

@@ -16,7 +16,7 @@ use holdfast_engine::worker::Source;
 use holdfast_engine::{READONLY, RESTORE_MARKER, execute};
 use holdfast_scripting::library_header;
 use holdfast_storage::glob;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::StripeSet;
 
 use super::script::kill_kind;
 use crate::commands::{
@@ -357,8 +357,8 @@ pub(super) fn change_libraries(
     edit: impl FnOnce(&mut LibrarySet) -> Result<(), ServerError>,
 ) -> Result<(), ServerError> {
     let (engine, db) = (call.w.engine_handle(), call.session.db);
-    // A transaction that has changed the libraries holds all shards. Wait until it is logged or undone.
-    call.with_shards(&ShardSet::of([0].into_iter()), |_, w| {
+    // A transaction that has changed the libraries holds all stripes. Wait until it is logged or undone.
+    call.with_stripes(&StripeSet::of([0].into_iter()), |_, w| {
         let before = engine.scripts.libraries.get();
         let mut change = engine.scripts.libraries.change();
         if w.source == Source::Clients && engine.role.is_replica() && engine.is_read_only() {

@@ -153,7 +153,7 @@ impl Connection {
         }
         let offset = match dependency_offset {
             // Wait for the latest write in the log, because the exact dependency is unknown in these two cases. A
-            // message from another thread may report any write. A replica does not track the last write to each shard.
+            // message from another thread may report any write. A replica does not track the last write to each stripe.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.last_change_offset(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,

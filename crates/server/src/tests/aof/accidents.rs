@@ -120,7 +120,7 @@ fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() 
     let disk = MemoryFs::new();
     let run = Run::start(Arc::new(disk.clone()), &[]).expect("it starts");
     let server = Arc::clone(&run.fixture.server);
-    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let all = server.engine.keyspace.lock(&StripeSet::All);
     let set = |value: &[u8]| {
         let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", value)];
         let changed = server.engine.config.update(pairs, true, |update| {
@@ -131,7 +131,7 @@ fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() 
     let dir = server.engine.config.dir().join("appendonlydir");
     let files = || disk.list(&dir).expect("memory");
     set(b"yes");
-    until("it waits for the shards", || !files().is_empty());
+    until("it waits for the stripes", || !files().is_empty());
     set(b"no");
     drop(all);
     until("the rewrite ends", || {

@@ -152,7 +152,7 @@ fn blocked_client_is_not_served_during_slot_handoff() {
     let mut locked = server
         .engine
         .keyspace
-        .lock_one(server.engine.keyspace.shard_of(A));
+        .lock_one(server.engine.keyspace.stripe_of(A));
     let frame = frame.frame().expect("a whole one");
     let args = Args::new(&frame);
     execute::run_locked(&mut node.fixture.w, &caller, entry, handler, args, &mut locked);

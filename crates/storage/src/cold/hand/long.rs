@@ -28,11 +28,11 @@ enum Owner {
 }
 
 impl Owner {
-    /// Calls `f` with the value locked. Returns `None` if it is gone, or if a slow command has its shard.
+    /// Calls `f` with the value locked. Returns `None` if it is gone, or if a slow command has its stripe.
     fn with_nodes<R>(&self, keyspace: &Keyspace, f: impl FnOnce(&mut dyn NodeSequence) -> R) -> Option<R> {
         match self {
             Self::Key(db, key) => {
-                let mut locked = keyspace.lock_unless_slow(keyspace.shard_of(keyspace.hash(key).slot))?;
+                let mut locked = keyspace.lock_unless_slow(keyspace.stripe_of(keyspace.hash(key).slot))?;
                 locked.entry_to_cool(*db, key)?.value_mut().nodes().map(f)
             }
             Self::Snapshot(image) => ValueMut::of(&mut image.upgrade()?.lock().value).nodes().map(f),

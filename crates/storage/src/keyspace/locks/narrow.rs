@@ -1,13 +1,13 @@
-//! Narrows shard locks to a few keys, so that a slow command does not block the other keys of its shards (ADR 0038).
+//! Narrows stripe locks to a few keys, so that a slow command does not block the other keys of its stripes (ADR 0038).
 //!
 //! ```text
-//! before    shard lock: [ a b big c ]
-//! after     shard lock: [ big ]            remainder lock: [ a b c ]
+//! before    stripe lock: [ a b big c ]
+//! after     stripe lock: [ big ]            remainder lock: [ a b c ]
 //! ```
 //!
 //! The keys that the slow command does not need are moved to a "remainder", which has its own lock. Only
-//! [`Keyspace::try_lock_keys`] can access the remainder. The slow command keeps the shard lock until the keys are moved
-//! back. Any operation that takes the shard lock, such as a snapshot or a role change, therefore sees all keys.
+//! [`Keyspace::try_lock_keys`] can access the remainder. The slow command keeps the stripe lock until the keys are
+//! moved back. Any operation that takes the stripe lock, such as a snapshot or a role change, therefore sees all keys.
 //!
 //! Must not know: which commands are slow.
 
@@ -18,64 +18,66 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
-use crate::keyspace::{Keyspace, Shard};
+use crate::keyspace::{Keyspace, Stripe};
 
-/// The part of a shard that stays available during a slow command. It holds all keys except those that the slow command
-/// uses, and has its own lock.
+/// The part of a stripe that stays available during a slow command. It holds all keys except those that the slow
+/// command uses, and has its own lock.
 #[derive(Debug, Default)]
 pub(in crate::keyspace) struct Remainder {
-    keys: Mutex<Shard>,
-    /// Incremented when a slow command splits the shard, and again when the parts are merged. An odd value means that
-    /// the shard is currently split.
+    keys: Mutex<Stripe>,
+    /// Incremented when a slow command splits the stripe, and again when the parts are merged. An odd value means that
+    /// the stripe is currently split.
     generation: AtomicU32,
 }
 
 impl Keyspace {
-    /// Returns `Some` while a slow command has narrowed this shard's lock with [`Locked::narrow`]. The number is
+    /// Returns `Some` while a slow command has narrowed this stripe's lock with [`Locked::narrow`]. The number is
     /// different for each such command.
-    pub fn narrowing(&self, shard: u16) -> Option<u32> {
-        Some(self.remainders[usize::from(shard)].generation.load(Relaxed))
+    pub fn narrowing(&self, stripe: u16) -> Option<u32> {
+        Some(self.remainders[usize::from(stripe)].generation.load(Relaxed))
             .filter(|generation| generation % 2 == 1)
     }
 
-    /// Locks a shard for a step of background work. Returns `None` if a slow command has the shard.
-    pub fn lock_unless_slow(&self, shard: u16) -> Option<Locked<'_>> {
-        self.narrowing(shard).is_none().then(|| self.lock_for_step(shard))
+    /// Locks a stripe for a step of background work. Returns `None` if a slow command has the stripe.
+    pub fn lock_unless_slow(&self, stripe: u16) -> Option<Locked<'_>> {
+        self.narrowing(stripe)
+            .is_none()
+            .then(|| self.lock_for_step(stripe))
     }
 
-    /// Returns whether a slow command is using one of `keys`, or `None` if another thread has locked the shard's
+    /// Returns whether a slow command is using one of `keys`, or `None` if another thread has locked the stripe's
     /// remainder. This function never blocks.
-    pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> Option<bool> {
-        let rest = self.remainders[usize::from(shard)].keys.try_lock()?;
+    pub fn is_reserved(&self, stripe: u16, keys: &[&[u8]]) -> Option<bool> {
+        let rest = self.remainders[usize::from(stripe)].keys.try_lock()?;
         Some(keys.iter().any(|key| rest.reserved.contains(*key)))
     }
 
-    /// Locks `shards`, which must be sorted. Returns `None` if any of them is already locked.
-    pub fn try_lock(&self, shards: &[u16]) -> Option<Locked<'_>> {
-        if let [shard] = shards {
-            return self.try_lock_one(*shard);
+    /// Locks `stripes`, which must be sorted. Returns `None` if any of them is already locked.
+    pub fn try_lock(&self, stripes: &[u16]) -> Option<Locked<'_>> {
+        if let [stripe] = stripes {
+            return self.try_lock_one(*stripe);
         }
-        self.lock_each(shards, |shard| self.shards[usize::from(shard)].0.try_lock())
+        self.lock_each(stripes, |stripe| self.stripes[usize::from(stripe)].0.try_lock())
             .ok()
     }
 
-    /// Locks `keys`, even if a slow command is using other keys of the same shards. `shards` lists the shards of the
+    /// Locks `keys`, even if a slow command is using other keys of the same stripes. `stripes` lists the stripes of the
     /// keys in ascending order. The caller must not access any other key.
     ///
     /// # Errors
-    /// Returns the first shard that did not become available within about a millisecond.
-    pub fn try_lock_keys(&self, shards: &[u16], keys: &[&[u8]]) -> Result<Locked<'_>, u16> {
+    /// Returns the first stripe that did not become available within about a millisecond.
+    pub fn try_lock_keys(&self, stripes: &[u16], keys: &[&[u8]]) -> Result<Locked<'_>, u16> {
         self.contended.0.fetch_add(1, Relaxed);
-        self.lock_each(shards, |shard| {
-            self.lock_remainder(shard, keys)
-                .or_else(|| self.wait_briefly(shard.into()))
-                .or_else(|| self.lock_remainder(shard, keys))
+        self.lock_each(stripes, |stripe| {
+            self.lock_remainder(stripe, keys)
+                .or_else(|| self.wait_briefly(stripe.into()))
+                .or_else(|| self.lock_remainder(stripe, keys))
         })
     }
 
-    fn lock_remainder(&self, shard: u16, keys: &[&[u8]]) -> Option<MutexGuard<'_, Shard>> {
-        self.narrowing(shard)?;
-        let rest = self.remainders[usize::from(shard)]
+    fn lock_remainder(&self, stripe: u16, keys: &[&[u8]]) -> Option<MutexGuard<'_, Stripe>> {
+        self.narrowing(stripe)?;
+        let rest = self.remainders[usize::from(stripe)]
             .keys
             .try_lock_for(GIVE_UP_CHECK_INTERVAL)?;
         let is_usable = !rest.reserved.is_empty() && !keys.iter().any(|key| rest.reserved.contains(*key));
@@ -84,12 +86,12 @@ impl Keyspace {
 
     fn lock_each<'k>(
         &'k self,
-        shards: &[u16],
-        lock: impl Fn(u16) -> Option<MutexGuard<'k, Shard>>,
+        stripes: &[u16],
+        lock: impl Fn(u16) -> Option<MutexGuard<'k, Stripe>>,
     ) -> Result<Locked<'k>, u16> {
-        let mut guards = Vec::with_capacity(shards.len());
-        for &shard in shards {
-            guards.push((shard, lock(shard).ok_or(shard)?));
+        let mut guards = Vec::with_capacity(stripes.len());
+        for &stripe in stripes {
+            guards.push((stripe, lock(stripe).ok_or(stripe)?));
         }
         Ok(Locked {
             keyspace: self,
@@ -100,48 +102,48 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Reduces the locks from whole shards to just `keys`, so that other clients can use the shards' other keys. `keys`
-    /// stay locked in every database. The caller must not access any other key afterwards.
+    /// Reduces the locks from whole stripes to just `keys`, so that other clients can use the stripes' other keys.
+    /// `keys` stay locked in every database. The caller must not access any other key afterwards.
     ///
-    /// Does nothing if all shards are locked, or if the locks are already narrowed.
+    /// Does nothing if all stripes are locked, or if the locks are already narrowed.
     #[cold]
     pub fn narrow<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
         if self.holds_all() || std::mem::replace(&mut self.is_narrowed, true) {
             return;
         }
         let keyspace = self.keyspace;
-        let mut by_shard: BTreeMap<u16, BTreeSet<Box<[u8]>>> = BTreeMap::new();
+        let mut by_stripe: BTreeMap<u16, BTreeSet<Box<[u8]>>> = BTreeMap::new();
         for key in keys {
-            by_shard
-                .entry(keyspace.shard_of(keyspace.hash(key).slot))
+            by_stripe
+                .entry(keyspace.stripe_of(keyspace.hash(key).slot))
                 .or_default()
                 .insert(key.into());
         }
-        for (number, keys) in by_shard {
-            let shard = self.shard(number);
-            // Skip this shard if another slow command has already narrowed its lock.
-            if shard.reserved.is_empty() {
-                let part = shard.split_off(keys, |key| keyspace.table_hash(key));
+        for (number, keys) in by_stripe {
+            let stripe = self.stripe(number);
+            // Skip this stripe if another slow command has already narrowed its lock.
+            if stripe.reserved.is_empty() {
+                let part = stripe.split_off(keys, |key| keyspace.table_hash(key));
                 let remainder = &keyspace.remainders[usize::from(number)];
-                *remainder.keys.lock() = std::mem::replace(shard, part);
+                *remainder.keys.lock() = std::mem::replace(stripe, part);
                 remainder.generation.fetch_add(1, Relaxed);
             }
         }
     }
 
-    /// Reverses [`Locked::narrow`], if it was called. Waits for commands that are using the other keys of the shards.
+    /// Reverses [`Locked::narrow`], if it was called. Waits for commands that are using the other keys of the stripes.
     #[cold]
     pub fn rejoin(&mut self) {
         if !std::mem::take(&mut self.is_narrowed) {
             return;
         }
         let keyspace = self.keyspace;
-        for (number, shard) in self.each() {
-            if shard.reserved.is_empty() && keyspace.narrowing(number).is_some() {
+        for (number, stripe) in self.each() {
+            if stripe.reserved.is_empty() && keyspace.narrowing(number).is_some() {
                 let remainder = &keyspace.remainders[usize::from(number)];
-                let mut part = std::mem::replace(shard, std::mem::take(&mut *remainder.keys.lock()));
+                let mut part = std::mem::replace(stripe, std::mem::take(&mut *remainder.keys.lock()));
                 remainder.generation.fetch_add(1, Relaxed);
-                shard.join(&mut part, |key| keyspace.table_hash(key));
+                stripe.join(&mut part, |key| keyspace.table_hash(key));
             }
         }
         keyspace.slow_commands.notify();
@@ -222,8 +224,8 @@ mod tests {
         let keys = [&b"during"[..], b"after"];
         let flags = keys.map(|key| {
             let (flag, client): (_, Waiting) = (WatchFlag::default(), Arc::new(()));
-            slow.shard(0).watch(1, key, &flag);
-            slow.shard(0).wait_for(1, key, WaitTicket::default(), &client);
+            slow.stripe(0).watch(1, key, &flag);
+            slow.stripe(0).wait_for(1, key, WaitTicket::default(), &client);
             flag
         });
         slow.narrow(keys.into_iter());

@@ -1,7 +1,7 @@
-//! A shard: the data that one lock protects. It holds the keys of some hash slots. For those keys, it also tracks
+//! A stripe: the data that one lock protects. It holds the keys of some hash slots. For those keys, it also tracks
 //! WATCH, blocked clients and migrations.
 //!
-//! Must not know: the other shards, commands, time.
+//! Must not know: the other stripes, commands, time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use crate::field_expiry::FieldIndex;
 use crate::snapshot::SnapshotCut;
 use crate::tag_index::TagIndex;
 
-/// The part of a database that is stored in one shard.
+/// The part of a database that is stored in one stripe.
 #[derive(Debug, Default)]
 #[repr(C)] // keeps the fields that every lookup uses at the start
 pub struct Db {
@@ -70,9 +70,10 @@ impl Db {
     }
 }
 
-/// Sees the keys of a shard before they are changed or removed. It does not see flushes and swaps of databases.
+/// Sees the keys of a stripe before they are changed or removed. It does not see flushes and swaps of databases.
 pub trait PreImageObserver: std::fmt::Debug + Send + Sync {
-    /// Called with the shard locked, possibly several times for one change. Returns `false` to stop observing the shard.
+    /// Called with the stripe locked, possibly several times for one change. Returns `false` to stop observing the
+    /// stripe.
     fn before_change(&self, db: u32, entry: &Entry) -> bool;
 }
 
@@ -114,8 +115,8 @@ type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 /// clients.
 #[derive(Debug, Default)]
 #[repr(C)] // keeps the fields that every command uses next to the lock
-pub struct Shard {
-    /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
+pub struct Stripe {
+    /// Log offset just past this stripe's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
     /// True if `snapshot`, `observer` or `keeps_copies` may be set, so that a write needs only one test for all.
     pub(crate) saves_pre_images: bool,
@@ -123,7 +124,7 @@ pub struct Shard {
     pub(crate) keeps_copies: bool,
     /// Keys that are being watched for changes.
     watched: KeyMap<KeyWatchers>,
-    /// This shard's part of each database.
+    /// This stripe's part of each database.
     pub dbs: DbList<Db>,
     /// Empty until [`Locked::may_have_changed_since`] is first called.
     pub(super) versions: OnceLock<Arc<KeyVersions>>,
@@ -134,10 +135,10 @@ pub struct Shard {
     pub(crate) unfinished: u8,
     /// Queues of blocked clients, indexed by database and key. A queue is removed when it becomes empty.
     awaited: BTreeMap<u32, Queues>,
-    /// The keys that a slow command is using. [`Shard::split_off`] has temporarily moved them out of this shard. Empty
-    /// at all other times.
+    /// The keys that a slow command is using. [`Stripe::split_off`] has temporarily moved them out of this stripe.
+    /// Empty at all other times.
     pub(super) reserved: BTreeSet<Box<[u8]>>,
-    /// The running snapshot, if it has not yet finished scanning this shard.
+    /// The running snapshot, if it has not yet finished scanning this stripe.
     pub(crate) snapshot: Option<Arc<SnapshotCut>>,
     pub(crate) observer: Option<Arc<dyn PreImageObserver>>,
 }
@@ -145,27 +146,27 @@ pub struct Shard {
 impl Locked<'_> {
     /// Runs `work`, whose changes no watcher notices. It must undo them.
     pub fn unwatched<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
-        let in_use = self.each().filter(|(_, shard)| !shard.watched.is_empty());
+        let in_use = self.each().filter(|(_, stripe)| !stripe.watched.is_empty());
         let taken: Vec<_> = in_use
-            .map(|(number, shard)| (number, std::mem::take(&mut shard.watched)))
+            .map(|(number, stripe)| (number, std::mem::take(&mut stripe.watched)))
             .collect();
         let result = work(self);
         for (number, watched) in taken {
-            self.shard(number).watched = watched;
+            self.stripe(number).watched = watched;
         }
         result
     }
 
-    /// Returns a key's expiry in Unix ms, even if that time has passed. The key's shard must be locked.
+    /// Returns a key's expiry in Unix ms, even if that time has passed. The key's stripe must be locked.
     pub fn stored_expiry_ms(&self, db: u32, key: &[u8]) -> Option<i64> {
         let hash = self.keyspace().hash(key);
-        let table = &self.shard_ref(self.keyspace().shard_of(hash.slot)).dbs[db as usize].table;
+        let table = &self.stripe_ref(self.keyspace().stripe_of(hash.slot)).dbs[db as usize].table;
         table.find_entry(hash.hash, key)?.1.expire_at_ms()
     }
 }
 
-impl Shard {
-    /// Creates an empty shard.
+impl Stripe {
+    /// Creates an empty stripe.
     pub(super) fn new(databases: u32) -> Self {
         Self {
             dbs: DbList::new(databases as usize),
@@ -173,8 +174,8 @@ impl Shard {
         }
     }
 
-    /// Moves `keys` into a new shard and returns that shard. Each key name is moved in all databases, together with its
-    /// watchers and blocked clients.
+    /// Moves `keys` into a new stripe and returns that stripe. Each key name is moved in all databases, together with
+    /// its watchers and blocked clients.
     pub(super) fn split_off(&mut self, keys: BTreeSet<Box<[u8]>>, hash: impl Fn(&[u8]) -> u64) -> Self {
         let empty = |db: &Db| Db {
             cut_db: db.cut_db,
@@ -196,7 +197,7 @@ impl Shard {
         part
     }
 
-    /// Reverses [`Shard::split_off`]: moves the keys from `part` back into this shard. Both shards may have changed
+    /// Reverses [`Stripe::split_off`]: moves the keys from `part` back into this stripe. Both stripes may have changed
     /// since the split, and those changes are kept.
     pub(super) fn join(&mut self, part: &mut Self, hash: impl Fn(&[u8]) -> u64) {
         for key in std::mem::take(&mut self.reserved) {
@@ -238,7 +239,7 @@ impl Shard {
         });
     }
 
-    /// Sets the shard's only observer.
+    /// Sets the stripe's only observer.
     pub fn observe(&mut self, observer: Arc<dyn PreImageObserver>) {
         (self.observer, self.saves_pre_images) = (Some(observer), true);
     }
@@ -270,7 +271,7 @@ impl Shard {
         }
     }
 
-    /// Marks the key as migrating to another server, and tracks its changes until [`Shard::end_transfer`] is called.
+    /// Marks the key as migrating to another server, and tracks its changes until [`Stripe::end_transfer`] is called.
     /// Until then, commands on the key still belong to this server, even if the key is deleted here.
     pub fn begin_transfer(&mut self, db: u32, key: &[u8]) {
         self.watched.entry((db, key.into())).or_default().in_transit = Some(AtomicBool::new(false));
