@@ -9,12 +9,16 @@
 //! Throttling cannot help a scan that is blocked by a stalled disk. During such a stall, the default limit grows into
 //! the free memory. A limit that the operator has set never grows.
 //!
+//! A snapshot also keeps flushed databases alive, and the long values that are deleted or shortened. That takes no new
+//! memory until other data fills their place, so it counts toward the limit only while the reserve is short.
+//!
 //! Must not know: sessions, what the snapshot is for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_base_memory::{data, reserve};
 use holdfast_engine::throttle::Throttle;
 use holdfast_engine::{Engine, memory};
 use holdfast_storage::snapshot::{Pressure, PressureWatcher, SnapshotCut};
@@ -27,6 +31,8 @@ use crate::snapshots::Purpose;
 /// USED_MEMORY_DIVISOR`, measured when the snapshot starts.
 const DEFAULT_BASE_BYTES: u64 = 40 << 20;
 const USED_MEMORY_DIVISOR: u64 = 25;
+/// The reserve is short if less than its size divided by this number is free.
+const SHORT_RESERVE_DIVISOR: u64 = 4;
 /// The disk counts as stalled if the scan has not come back from it for this long, in ms.
 const STALL_MS: i64 = 100;
 /// A snapshot that blocks writers for this long is aborted.
@@ -43,6 +49,8 @@ pub struct Images {
     base_limit: AtomicU64,
     /// The limit now, in bytes. It is above `base_limit` during and after a stall.
     current_limit: AtomicU64,
+    /// The result of [`beside_data_bytes`] at the start of the running snapshot.
+    beside_data_bytes: AtomicU64,
     /// When the scan last ran, in monotonic ms.
     scanned_at_ms: AtomicI64,
 }
@@ -78,6 +86,8 @@ impl Images {
         let limit = limit(persistence);
         self.base_limit.store(limit, Ordering::Relaxed);
         self.current_limit.store(limit, Ordering::Relaxed);
+        self.beside_data_bytes
+            .store(beside_data_bytes(), Ordering::Relaxed);
         self.note_scan(persistence);
         cut.watch(limit as usize, Arc::new(brake));
         *self.current.lock() = Some(Arc::clone(cut));
@@ -111,6 +121,20 @@ impl Images {
             self.current_limit.load(Ordering::Relaxed).min(base + 2 * waiting)
         };
         self.current_limit.store(limit, Ordering::Relaxed);
+    }
+
+    /// Gives the snapshot its current limit. If the reserve is short, the deleted data that it keeps alive is deducted.
+    fn apply_limit(&self, engine: &Engine) {
+        let Some(cut) = &*self.current.lock() else {
+            return;
+        };
+        let mut limit = self.current_limit.load(Ordering::Relaxed);
+        if reserve::room() < engine.reserve().bytes() / SHORT_RESERVE_DIVISOR {
+            // Memory that a key still shares counts as data, so it is not a part of this growth.
+            let explained = self.beside_data_bytes.load(Ordering::Relaxed) + cut.waiting_bytes() as u64;
+            let growth = beside_data_bytes().saturating_sub(explained);
+            limit = limit.saturating_sub(growth.min(cut.retained_bytes() as u64));
+        }
         cut.set_limit(limit as usize);
     }
 
@@ -142,10 +166,16 @@ pub fn limit(persistence: &Persistence) -> u64 {
         .share_up_to(memory::Share::Snapshot, wanted_bytes)
 }
 
+/// Returns the allocated bytes that do not count as data.
+fn beside_data_bytes() -> u64 {
+    memory::used().saturating_sub(data::total())
+}
+
 /// Adapts the limit, and abandons a snapshot that has blocked writers for too long. Runs on every tick.
 pub fn cron(persistence: &Persistence) {
     let images = &persistence.snapshots.images;
     images.follow_disk(persistence);
+    images.apply_limit(&persistence.engine);
     let Some(since) = *images.full_since.lock() else {
         return;
     };

@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{number, text};
+use holdfast_tests::cgroup::Cgroup;
 use holdfast_tests::client::Client;
 use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
@@ -107,6 +108,37 @@ fn long_values_count_toward_the_limit() -> Result<()> {
     client.command("BGSAVE")?;
     overwrite(&mut client, 1000)?;
     assert_eq!(field(&mut client, "snapshots_given_up")?, 1);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn deleted_data_counts_toward_the_limit_once_memory_is_short() -> Result<()> {
+    let element = "x".repeat(100_000);
+    let fill = |client: &mut Client, megabytes: usize| {
+        (0..10 * megabytes).try_for_each(|_| {
+            let reply = client.call(&["RPUSH", "list", &element])?;
+            ensure!(!reply.is_error(), "{reply:?}");
+            Ok(())
+        })
+    };
+    for deletion in ["FLUSHDB", "LTRIM list 0 0"] {
+        let cgroup = Cgroup::new()?;
+        cgroup.limit_memory(256 << 20)?;
+        let options = Options::new()
+            .wrapper(&cgroup.wrapper())
+            .directive("maxmemory", "150mb")
+            .directive("hz", "500")
+            .directive("rdb-key-save-delay", "1000000000");
+        let (_server, mut client) = with_long_values(options, 100)?;
+        fill(&mut client, 130)?;
+        client.text(&["BGSAVE"])?;
+        client.text(&deletion.split(' ').collect::<Vec<_>>())?;
+        fill(&mut client, 10)?;
+        assert_eq!(field(&mut client, "snapshots_given_up")?, 0, "{deletion}");
+        fill(&mut client, 120)?;
+        assert_eq!(field(&mut client, "snapshots_given_up")?, 1, "{deletion}");
+    }
     Ok(())
 }
 

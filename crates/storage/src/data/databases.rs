@@ -9,6 +9,7 @@ use holdfast_base_memory::request;
 use super::Data;
 use super::journal::OldState;
 use crate::effects::{DatabaseChange, Event, Garbage};
+use crate::encoding::undo::UndoLedger;
 use crate::keyspace::Db;
 use crate::snapshot::SnapshotCut;
 use crate::value::{Kind, Value};
@@ -44,7 +45,9 @@ impl FlushedKeys {
             garbage.push(Garbage::Other(Box::new(keys.tags), pairs * PAIR_BYTES));
         }
         match self.snapshot {
-            Some(cut) if keys.unwalked.is_some() => cut.emptied(keys.cut_db, keys.table),
+            Some(cut) if keys.unwalked.is_some() && !cut.is_over() => {
+                cut.emptied(keys.cut_db, keys.table, self.bytes)
+            }
             Some(_) | None => garbage.push(Garbage::Table(keys.table, self.bytes)),
         }
     }

@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -28,6 +28,8 @@ pub(crate) struct Image {
     pub(super) is_protected: bool,
     pub(crate) value: Value,
     pub(super) bytes: usize,
+    /// The rest of the value's size, which it shared with the key when it was saved.
+    shared_bytes: usize,
 }
 
 impl Image {
@@ -40,6 +42,7 @@ impl Image {
             is_protected: entry.is_protected(),
             value,
             bytes: 0,
+            shared_bytes: 0,
         }
     }
 
@@ -156,9 +159,10 @@ pub struct SnapshotCut {
     pub(super) pressure: Gauge,
     /// Collections that were removed from the keyspace while being scanned, indexed by `UndoOrigin::id`.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
-    /// Key tables that FLUSHDB or FLUSHALL removed before the snapshot had fully scanned them. The number is the
-    /// table's database at the start of the snapshot.
-    pub(super) tables: Mutex<Vec<(u32, KeyTable)>>,
+    /// Key tables that FLUSHDB or FLUSHALL removed before the snapshot had fully scanned them. The numbers are the
+    /// table's database at the start of the snapshot, and its size in bytes.
+    tables: Mutex<Vec<(u32, KeyTable, usize)>>,
+    retained_bytes: AtomicUsize,
     /// The locations of the large collections that are not fully scanned yet. The map's key is `UndoOrigin::id`.
     pub(super) bigs: Mutex<HashMap<u64, KeyLocation>>,
     /// Undo state that is no longer needed, because its collection has been fully scanned. The `Walker` frees this
@@ -204,6 +208,12 @@ impl SnapshotCut {
         self.pressure.bytes()
     }
 
+    /// Returns the most bytes that the snapshot keeps alive besides `waiting_bytes`: flushed tables, and the memory that
+    /// old values have shared with their keys. Neither was allocated for the snapshot.
+    pub fn retained_bytes(&self) -> usize {
+        self.retained_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the highest value that `waiting_bytes` has reached.
     pub fn peak_bytes(&self) -> usize {
         self.pressure.peak()
@@ -231,15 +241,34 @@ impl SnapshotCut {
     /// Frees all data that is queued for the snapshot. Call this only when the snapshot no longer needs the data.
     pub(super) fn free(&self) {
         while let Some(images) = self.images.pop() {
-            self.sub_bytes(images.iter().map(|image| image.bytes).sum());
+            images.iter().for_each(|image| self.uncount(image));
         }
         let long = std::mem::take(&mut *self.long_images.lock());
-        self.sub_bytes(long.0.iter().map(|image| image.lock().bytes).sum());
+        for image in long.0 {
+            let mut image = image.lock();
+            self.uncount(&image);
+            // A walker that waits for the disk may still hold the image.
+            image.value = Value::Int(0);
+        }
         let removed = std::mem::take(&mut *self.removed.lock());
         self.sub_bytes(removed.values().map(|image| image.bytes).sum());
-        let tables = std::mem::take(&mut *self.tables.lock());
-        drop((removed, tables));
+        drop(removed);
+        while self.pop_table().is_some() {}
         self.free_spent();
+    }
+
+    /// Stops counting an image that has left its queue.
+    pub(super) fn uncount(&self, image: &Image) {
+        self.sub_bytes(image.bytes);
+        self.retained_bytes
+            .fetch_sub(image.shared_bytes, Ordering::Relaxed);
+    }
+
+    /// Removes a flushed table, and returns it with its database.
+    pub(super) fn pop_table(&self) -> Option<(u32, KeyTable)> {
+        let (db, table, bytes) = self.tables.lock().pop()?;
+        self.retained_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        Some((db, table))
     }
 
     pub(super) fn free_spent(&self) {
@@ -249,6 +278,14 @@ impl SnapshotCut {
 
     fn push(&self, mut image: Image, is_changing: bool) {
         image.bytes = image.cost(is_changing);
+        if matches!(
+            image.value,
+            Value::Heap(_) | Value::List(_) | Value::Stream(_) | Value::Extension(_)
+        ) {
+            image.shared_bytes = image.value.as_ref().memory_usage().saturating_sub(image.bytes);
+            self.retained_bytes
+                .fetch_add(image.shared_bytes, Ordering::Relaxed);
+        }
         self.add_bytes(image.bytes);
         match image.value.as_ref().is_long(usize::MAX) {
             true => self.long_images.lock().push(image),
@@ -275,6 +312,7 @@ impl SnapshotCut {
             is_protected: origin.is_protected,
             value,
             bytes: 0,
+            shared_bytes: 0,
         };
         image.bytes = image.cost(true);
         self.add_bytes(image.bytes);
@@ -286,8 +324,9 @@ impl SnapshotCut {
 
     /// Takes ownership of a flushed database's key table, which no longer counts as data. `db` is the number that the
     /// database had when the snapshot started.
-    pub(crate) fn emptied(&self, db: u32, table: KeyTable) {
-        self.tables.lock().push((db, table));
+    pub(crate) fn emptied(&self, db: u32, table: KeyTable, bytes: usize) {
+        self.retained_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.tables.lock().push((db, table, bytes));
     }
 
     /// Returns (id, key) for each tracked big collection that is currently in database `db`.

@@ -117,8 +117,7 @@ impl<'k> Walker<'k> {
             self.emit_images(sink)?;
             return Ok(WalkProgress::More);
         }
-        let emptied = self.cut.tables.lock().pop();
-        if let Some((db, table)) = emptied {
+        if let Some((db, table)) = self.cut.pop_table() {
             self.emit_table(db, table, sink);
             return Ok(WalkProgress::More);
         }
@@ -178,9 +177,7 @@ impl<'k> Walker<'k> {
                 ValueRef::Cold(cold) if !sink.accepts_cold(cold) => sink.value(&meta, cold.load()?.as_ref()),
                 value => sink.value(&meta, value),
             }
-            let bytes = image.bytes;
-            drop(image);
-            self.cut.sub_bytes(bytes);
+            self.cut.uncount(&image);
         }
         Ok(())
     }
@@ -198,12 +195,16 @@ impl<'k> Walker<'k> {
         drop(locked);
         if let Some(part) = part.flatten() {
             let (part, image) = (part.load(&key)?, image.lock());
+            // An abort in the meantime has freed the value.
+            if let Some(error) = self.cut.failed.get() {
+                return Err(*error);
+            }
             sink.part(&image.meta(), image.value.as_ref(), &part);
             return Ok(());
         }
         let is_queued = self.cut.long_images.lock().remove(image);
         if is_queued {
-            self.cut.sub_bytes(image.lock().bytes);
+            self.cut.uncount(&image.lock());
         }
         self.long = None;
         Ok(())
