@@ -53,6 +53,7 @@ enum TablePhase {
 struct UnfinishedKey {
     key: Box<[u8]>,
     step: usize,
+    bookmark: [u8; 16],
     has_moved: bool,
 }
 
@@ -138,6 +139,7 @@ impl DefragPass {
                 self.large_keys.push(UnfinishedKey {
                     key: entry.key().into(),
                     step,
+                    bookmark: relocator.bookmark,
                     has_moved: relocator.hits > hits,
                 });
                 return;
@@ -154,6 +156,7 @@ impl DefragPass {
         counts: &mut DefragCounts,
     ) {
         let hits = self.relocator.hits;
+        self.relocator.bookmark = large.bookmark;
         let position = table.find(keyspace.table_hash(&large.key), &large.key);
         let has_more = position.is_some_and(|position| {
             table
@@ -161,6 +164,7 @@ impl DefragPass {
                 .defragment(large.step, &mut self.relocator)
         });
         large.step += 1;
+        large.bookmark = self.relocator.bookmark;
         large.has_moved |= self.relocator.hits > hits;
         if has_more {
             self.large_keys.push(large);

@@ -160,21 +160,22 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         }
     }
 
-    /// Lets defragmentation move the block at index `step`. A shared block is skipped. Returns `true` if more blocks
-    /// follow.
+    /// Lets defragmentation move the first block whose lower bound is at least `from`. A shared block is skipped.
+    /// Returns the bound of the next block.
     pub(crate) fn relocate_block(
         &mut self,
-        step: usize,
+        from: K,
         relocator: &mut Relocator,
         relocate_value: impl Fn(&mut V, &mut Relocator),
-    ) -> bool {
-        if let Some(block) = self.blocks.values_mut().nth(step).and_then(Arc::get_mut) {
+    ) -> Option<K> {
+        let mut blocks = self.blocks.range_mut(from..);
+        if let Some(block) = Arc::get_mut(blocks.next()?.1) {
             relocator.vec(block);
             block
                 .iter_mut()
                 .for_each(|(_, value)| relocate_value(value, relocator));
         }
-        step + 1 < self.blocks.len()
+        blocks.next().map(|(bound, _)| *bound)
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Relocator {
     pub(crate) hits: u64,
     /// Number of allocations left in place.
     pub(crate) misses: u64,
+    /// Where the next step starts, for a structure that cannot find a part by its index quickly.
+    pub(crate) bookmark: [u8; 16],
     usage_query: PointerQuery<3>,
     arena_query: PointerQuery<2>,
     #[cfg(test)]
@@ -56,6 +58,7 @@ impl Relocator {
         Some(Self {
             hits: 0,
             misses: 0,
+            bookmark: [0; 16],
             usage_query: PointerQuery::new(c"experimental.utilization.query")?,
             arena_query: PointerQuery::new(c"arenas.lookup")?,
             #[cfg(test)]

@@ -418,8 +418,14 @@ impl Defragment for Stream {
     fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
         if step == 0 {
             relocator.boxed(&mut self.0);
+            relocator.bookmark = [0; 16];
         }
-        self.0.nodes.relocate_block(step, relocator)
+        let from = StreamId::from_bytes(relocator.bookmark);
+        let Some(next) = self.0.nodes.relocate_block(from, relocator) else {
+            return false;
+        };
+        relocator.bookmark = next.to_bytes();
+        true
     }
 }
 

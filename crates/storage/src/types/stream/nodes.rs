@@ -78,8 +78,8 @@ impl Nodes {
     }
 
     /// See [`BlockMap::relocate_block`].
-    pub(super) fn relocate_block(&mut self, step: usize, relocator: &mut Relocator) -> bool {
-        (self.map).relocate_block(step, relocator, |node, relocator| node.buffer.relocate(relocator))
+    pub(super) fn relocate_block(&mut self, from: StreamId, relocator: &mut Relocator) -> Option<StreamId> {
+        (self.map).relocate_block(from, relocator, |node, relocator| node.buffer.relocate(relocator))
     }
 
     fn save(&mut self, first: StreamId) {
