@@ -545,6 +545,37 @@ fn the_old_data_is_not_dropped_for_a_snapshot_that_cannot_fit() -> Result<()> {
 }
 
 #[test]
+fn a_snapshot_that_fails_to_load_after_the_drop_stays_on_disk() -> Result<()> {
+    let options = Options::new()
+        .directive("repl-diskless-sync-delay", "0")
+        .directive("databases", "20");
+    let primary = Server::start(Role::Subject, &options)?;
+    let mut client = primary.connect()?;
+    client.command("MSET a 1 b 2")?;
+    // The replica lacks this database.
+    client.command("MOVE b 19")?;
+    let server = replica()?;
+    server
+        .connect()?
+        .command("CONFIG SET repl-diskless-load disabled")?;
+    follow(&server, primary.address())?;
+    let kept = server.dir().join("dump.rdb.unloaded");
+    wait_until("the snapshot is set aside", || Ok(kept.exists()))?;
+    drop(primary);
+
+    let dir = tempfile::tempdir()?;
+    std::fs::copy(&kept, dir.path().join("dump.rdb"))?;
+    let rescued = Server::start(Role::Subject, &options.dir(dir.path()))?;
+    let mut client = rescued.connect()?;
+    client.command("SELECT 19")?;
+    client.command("MOVE b 0")?;
+    follow(&server, rescued.address())?;
+    wait_until("the file is removed", || Ok(!kept.exists()))?;
+    assert_eq!(keys(&server)?, 2);
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_has_dropped_its_data_has_no_offset_and_keeps_its_file() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
         let Some(asked) = link.perform_handshake() else {

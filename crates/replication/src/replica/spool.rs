@@ -4,7 +4,7 @@
 //! Must not know: the keyspace.
 
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use holdfast_persistence::loading::{LoadError, LoadOptions, usable_bytes};
 use holdfast_persistence_files::fs::Fs;
@@ -90,6 +90,20 @@ impl<'f> Spool<'f> {
             });
         }
         Ok(())
+    }
+
+    /// Keeps the file as `path`, and logs how to use it.
+    pub fn set_aside(self, path: &Path) {
+        let renamed = self.fs.rename(&self.path, path);
+        let shown = path.display();
+        match renamed.and_then(|()| path.parent().map_or(Ok(()), |dir| self.fs.sync_dir(dir))) {
+            Ok(()) => tracing::warn!(
+                "This replica has dropped its data, and cannot load the primary's snapshot. The snapshot is kept as \
+                 {shown} until a full sync succeeds. If the primary is lost, start a server that can load it, with a \
+                 copy of that file as its dbfilename"
+            ),
+            Err(error) => tracing::warn!("Failed to keep the primary's snapshot as {shown}: {error}"),
+        }
     }
 
     /// Opens the snapshot for reading.

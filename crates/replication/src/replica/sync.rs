@@ -9,6 +9,7 @@
 //! ```
 
 use std::io::Read;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use holdfast_config::DisklessLoad;
@@ -18,6 +19,7 @@ use holdfast_engine::role::new_id;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::{Engine, memory};
 use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, Loaded, load_stream};
+use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication_log::ReplId;
 use holdfast_replication_log::replica::PayloadHeader;
@@ -44,7 +46,7 @@ enum LoadMethod {
 ///
 /// # Errors
 /// Returns an error if the link breaks, the payload is not a valid RDB, or there is no room for it. The replica then has
-/// its old data or, if it has already dropped that, no data.
+/// its old data or, if it has already dropped that, no data. A snapshot that it has stored then stays on disk.
 pub fn full_sync(
     replication: &Replication,
     link: &PrimaryLink,
@@ -85,12 +87,25 @@ pub fn full_sync(
             ..LoadOptions::new(&replication.engine)
         },
         loading: None,
+        spool: None,
     };
     let result = sync
         .receive(method, &mut transfer)
         .and_then(|data| sync.install(data, place));
+    if let Some(spool) = sync.spool.take()
+        && replication.persistence.loading.is_discarded()
+    {
+        spool.set_aside(&unloaded_path(replication));
+    }
     match &result {
-        Ok(()) => link.lacks_room.store(false, Ordering::Relaxed),
+        Ok(()) => {
+            link.lacks_room.store(false, Ordering::Relaxed);
+            let _mostly_none = replication
+                .persistence
+                .saving
+                .fs
+                .remove(&unloaded_path(replication));
+        }
         Err(LinkError::NoRoomForBoth | LinkError::Load(LoadError::TooLarge(_))) => {
             link.lacks_room.store(true, Ordering::Relaxed);
             memory::purge();
@@ -98,6 +113,13 @@ pub fn full_sync(
         Err(_) => {}
     }
     result
+}
+
+/// Returns the place for a snapshot that could not be loaded after the old data was dropped.
+fn unloaded_path(replication: &Replication) -> PathBuf {
+    let mut path = saving::path(&replication.persistence);
+    path.as_mut_os_string().push(".unloaded");
+    path
 }
 
 fn choose(replication: &Replication, link: &PrimaryLink) -> LoadMethod {
@@ -127,6 +149,8 @@ struct FullSync<'s> {
     options: LoadOptions,
     /// `Some` once the old data has been dropped.
     loading: Option<AnswersLoading<'s>>,
+    /// The stored snapshot for which the old data has been dropped.
+    spool: Option<Spool<'s>>,
 }
 
 /// Ends the LOADING errors when it is dropped.
@@ -155,7 +179,8 @@ impl FullSync<'_> {
                 }
                 let file = spool.open()?;
                 self.discard()?;
-                return Ok(self.load(KeepingAlive { file, transfer }, spool.len)?);
+                let len = self.spool.insert(spool).len;
+                return Ok(self.load(KeepingAlive { file, transfer }, len)?);
             }
         }
         let loaded = self.load(&mut *transfer, self.link.transfer().0);
