@@ -21,7 +21,7 @@ use crate::distributed::changes;
 use crate::entries::CatalogEntries;
 use crate::live::{INDEXED_DB, LiveIndex};
 use crate::progress::BuildReason;
-use crate::service::{CATALOG_STRIPE, SearchService, log_drop, permit};
+use crate::service::{CATALOG_STRIPE, SearchService, log_drop, permit, permit_dictionary};
 
 /// The handler of every command that changes the catalog.
 pub(crate) fn execute(
@@ -56,7 +56,7 @@ pub(crate) fn execute(
 }
 
 /// Checks that the user may read the keys of each index that the command refers to. DD and TEMPORARY delete keys, so
-/// they also require permission to delete.
+/// they also require permission to delete. A dictionary requires permission to write.
 fn permit_change(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
@@ -73,6 +73,11 @@ fn permit_change(
     if let CatalogOperation::Create { definition, .. } = operation {
         let is_temporary = definition.idle_limit_s.is_some();
         permit(request, (args, 1), definition, access(is_temporary))?;
+    }
+    if let CatalogOperation::AddTerms { dictionary, .. } | CatalogOperation::DeleteTerms { dictionary, .. } =
+        operation
+    {
+        permit_dictionary(request, args, dictionary, KeyFlags::UPDATE)?;
     }
     let (names, deletes) = operation.indexes();
     let mut indexes = names.into_iter().filter_map(|name| catalog.index(name));

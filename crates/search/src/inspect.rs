@@ -16,7 +16,7 @@ use crate::entries::CatalogError;
 use crate::live::LiveIndex;
 use crate::report::IndexReport;
 use crate::service::SearchCommand;
-use crate::service::{SearchService, permit};
+use crate::service::{SearchService, permit, permit_dictionary};
 use crate::style::{catalog_error, uses_maps};
 
 /// The commands declared in this module.
@@ -196,6 +196,7 @@ fn dictionary_dump(
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> ServerResult {
+    permit_dictionary(request, args, args.get(1), KeyFlags::ACCESS)?;
     let catalog = read_catalog(service, request)?;
     let terms = catalog.dictionary(args.get(1)).into_iter().flatten();
     reply_with_set(&mut request.w.reply, terms.map(Vec::as_slice))

@@ -215,6 +215,18 @@ pub(crate) fn permit(
         .map_err(ServerError)
 }
 
+/// Checks that the user may access a dictionary, which needs the same permissions as the keys that start with its name.
+/// `name` must be one of `args`.
+pub(crate) fn permit_dictionary(
+    request: &mut ServerRequest<'_, '_>,
+    args: Args<'_>,
+    name: &[u8],
+    access: KeyFlags,
+) -> Result<(), ServerError> {
+    let name_at = args.from(0).position(|arg| arg == name).unwrap_or(0);
+    acl::permit_prefixes(request, (&args.frame(), name_at), INDEXED_DB, &[name], access).map_err(ServerError)
+}
+
 /// Appends FT.DROPINDEX to the command log. DD is omitted, because the key deletions are logged separately.
 pub(crate) fn log_drop(w: &mut Worker, index: &LiveIndex) {
     let command = OwnedFrame::from_args([b"FT.DROPINDEX", index.definition.name.as_bytes()]);

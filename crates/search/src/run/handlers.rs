@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::spec::KeyFlags;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
 use holdfast_resp::ModuleStyle;
@@ -22,6 +23,7 @@ use super::request::QueryRequest;
 use super::search;
 use super::settings::QuerySettings;
 use crate::distributed::queries;
+use crate::service::permit_dictionary;
 use crate::{SearchService, backfill};
 
 impl From<QueryError> for ServerError {
@@ -56,6 +58,9 @@ fn try_query(
     let settings = settings_for(service, request);
     let arguments: Vec<_> = args.from(2).collect();
     let query = QueryRequest::parse(index, settings, request.entry.spec.name, &arguments)?;
+    for name in query.dictionary_names() {
+        permit_dictionary(request, args, name, KeyFlags::ACCESS)?;
+    }
     if !query.is_local()
         && let Some(cluster) = service.cluster_to_ask(request)?
     {
@@ -81,7 +86,7 @@ fn try_query(
                 lookup: Some(IndexLookup {
                     catalog: &catalog,
                     name: args.get(1),
-                    reads_dictionaries: query.reads_dictionaries(),
+                    reads_dictionaries: !query.dictionary_names().is_empty(),
                 }),
             });
             // The query may have seen any write, and even its error may depend on one. The reply therefore waits until

@@ -114,9 +114,12 @@ impl QueryRequest {
         self.command.is_local
     }
 
-    /// Returns `true` if the reply may depend on the catalog's dictionaries.
-    pub(crate) fn reads_dictionaries(&self) -> bool {
-        matches!(self.command.kind, QueryKind::Spelling(_))
+    /// Returns the names of the dictionaries on which the reply depends.
+    pub(crate) fn dictionary_names(&self) -> Vec<&[u8]> {
+        let QueryKind::Spelling(check) = &self.command.kind else {
+            return Vec::new();
+        };
+        check.dictionary_names()
     }
 
     /// Returns the settings that were in effect when the command was parsed.

@@ -123,6 +123,15 @@ impl SpellingCheck {
         })
     }
 
+    /// Returns the names of the included and the excluded dictionaries.
+    pub fn dictionary_names(&self) -> Vec<&[u8]> {
+        self.included
+            .iter()
+            .chain(&self.excluded)
+            .map(Vec::as_slice)
+            .collect()
+    }
+
     /// Merges the findings of all nodes with the dictionaries, and writes the reply.
     pub fn finish(
         &self,
