@@ -21,6 +21,8 @@ use super::tree::positive_terms;
 
 /// Maximum number of terms that `matched_terms()` returns, as in Redis.
 const MAX_MATCHED_TERMS: usize = 100;
+/// Number of byte comparisons that count as one unit of work for the query's deadline.
+const COMPARISONS_PER_UNIT_OF_WORK: usize = 16;
 
 /// A key's value and its indexed fields, borrowed while its stripe is locked.
 #[derive(Clone, Copy)]
@@ -208,6 +210,7 @@ impl RowBuilder<'_> {
                 for text in texts(&document.fields[field]) {
                     self.allowance.check_time()?;
                     try_tokenize(text, self.definition, |token| {
+                        let work = 1 + matcher.work(&token.term) / COMPARISONS_PER_UNIT_OF_WORK;
                         let matches = matcher.matches_in_field(
                             &token.term,
                             options,
@@ -218,7 +221,7 @@ impl RowBuilder<'_> {
                             let term = RowValue::Bytes(token.term.into_owned());
                             found.extend((!found.contains(&term)).then_some(term));
                         }
-                        self.allowance.charge(0)
+                        self.allowance.deadline.spend(work)
                     })?;
                 }
             }

@@ -1,5 +1,7 @@
 //! Tests that the time and the memory of a query are limited.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use holdfast_tests::ask::number;
 
@@ -30,6 +32,16 @@ fn a_query_stops_when_its_time_is_up() -> Result<()> {
     assert!(!partial.contains("5000"), "{partial}");
     assert_eq!(number(&mut client, "search", "search_partial_replies")?, 1);
     Ok(())
+}
+
+#[test]
+fn matched_terms_stops_within_a_text() -> Result<()> {
+    // The index compares the pattern with the word once. `matched_terms()` does so for each occurrence.
+    let (text, pattern) = (format!("{}b ", "a".repeat(2000)).repeat(900), "a?".repeat(500));
+    let (_server, mut client) = start(&format!("FT.CREATE i SCHEMA t TEXT NOSTEM\nHSET k t '{text}'"))?;
+    client.set_timeout(Duration::from_secs(10));
+    let query = format!("FT.AGGREGATE i \"w'*{pattern}b'\" APPLY matched_terms() AS m TIMEOUT 300 DIALECT 2");
+    check(&mut client, &format!("{query} -> -Timeout limit was reached"))
 }
 
 #[test]
