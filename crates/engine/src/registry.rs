@@ -365,6 +365,11 @@ impl Registry {
         find_by_name(&self.by_name, name)
     }
 
+    /// Finds a top-level command by the name that clients use, ignoring case.
+    pub fn find_called(&self, name: &[u8]) -> Option<&'static CommandEntry> {
+        find_by_name(self.called(), name)
+    }
+
     /// Finds a command by `name` or `container|sub`.
     pub fn find_full(&self, name: &[u8]) -> Option<&'static CommandEntry> {
         match name.iter().position(|&b| b == b'|') {

@@ -189,6 +189,17 @@ fn rename_command_is_applied() -> Result<()> {
         ] {
             assert!(client.command(gone)?.is_error(), "{role:?}: {gone}");
         }
+        for (question, start) in [
+            ("GETKEYS MySet k v", r#"*1 "k""#),
+            ("GETKEYS set k v", "-ERR Invalid command"),
+            ("DOCS myset", r#"*2 "set""#),
+            ("DOCS set config|get flushall", "*0"),
+            (&format!("INFO {hidden}|get"), r#"*1 *10 "config|get""#),
+        ] {
+            let lines = client.command(&format!("COMMAND {question}"))?.lines();
+            let reply = lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ");
+            assert!(reply.starts_with(start), "{role:?}: {question}: {reply}");
+        }
         assert_eq!(client.command("MySet k v")?, Reply::ok(), "{role:?}");
         assert!(!client.command(&format!("{hidden} GET port"))?.is_error());
         assert_eq!(

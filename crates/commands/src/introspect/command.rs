@@ -12,35 +12,43 @@ use crate::spec::{Acl, Spec};
 
 /// All commands of the server, for introspection.
 #[derive(Debug)]
-pub struct Catalogue<'a>(Vec<Listed<'a>>);
+pub struct Catalogue<'a> {
+    commands: Vec<Listed<'a>>,
+    declared_name: fn(&[u8]) -> Option<&[u8]>,
+}
 
 impl<'a> Catalogue<'a> {
-    /// Builds a catalogue from commands and subcommands given in any order.
-    pub fn new(specs: impl IntoIterator<Item = &'a Spec>) -> Self {
-        Self(super::tree(specs))
+    /// Builds a catalogue from commands and subcommands given in any order. `declared_name` maps the lowercase name by
+    /// which clients call a command to the name in its declaration.
+    pub fn new(specs: impl IntoIterator<Item = &'a Spec>, declared_name: fn(&[u8]) -> Option<&[u8]>) -> Self {
+        Self {
+            commands: super::tree(specs),
+            declared_name,
+        }
     }
 
     /// Returns the commands, sorted by name.
     pub fn commands(&self) -> &[Listed<'a>] {
-        &self.0
+        &self.commands
     }
 
     /// Finds the command `name` or the subcommand `container|name`, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<Listed<'a>> {
         let name = name.to_ascii_lowercase();
         let container = name.split(|&byte| byte == b'|').next()?;
+        let declared = (self.declared_name)(container)?;
         let at = self
-            .0
-            .binary_search_by(|listed| listed.spec.name.as_bytes().cmp(container))
+            .commands
+            .binary_search_by(|listed| listed.spec.name.as_bytes().cmp(declared))
             .ok()?;
-        let listed = &self.0[at];
+        let listed = &self.commands[at];
         if container.len() == name.len() {
             return Some(listed.clone());
         }
         let sub = listed
             .subcommands
             .iter()
-            .find(|sub| sub.name.as_bytes() == name)?;
+            .find(|sub| sub.name.as_bytes().strip_prefix(declared) == name.strip_prefix(container))?;
         Some(Listed {
             spec: sub,
             subcommands: Vec::new(),
@@ -67,15 +75,15 @@ impl<'a> Catalogue<'a> {
 
     /// Handles plain COMMAND: describes every command in the format of [`info`](Self::info).
     pub fn all(&self, reply: &mut Reply) {
-        reply.array(self.0.len());
-        for listed in &self.0 {
+        reply.array(self.commands.len());
+        for listed in &self.commands {
             write_info(reply, listed.spec, &listed.subcommands);
         }
     }
 
     /// COMMAND COUNT: replies with the number of commands, not counting subcommands.
     pub fn count(&self, reply: &mut Reply) {
-        reply.int(self.0.len() as i64);
+        reply.int(self.commands.len() as i64);
     }
 
     /// `COMMAND INFO [name...]`: writes one entry per name, or null for an unknown name. Lists every command if no name
@@ -100,8 +108,8 @@ impl<'a> Catalogue<'a> {
     /// name is given.
     pub fn docs<V: Argv + ?Sized>(&self, reply: &mut Reply, argv: &V) {
         if argv.argc() == 2 {
-            reply.map(self.0.len());
-            for listed in &self.0 {
+            reply.map(self.commands.len());
+            for listed in &self.commands {
                 write_docs(reply, listed.spec, &listed.subcommands);
             }
             return;
@@ -146,7 +154,7 @@ impl<'a> Catalogue<'a> {
         let list = reply.defer();
         let mut len = 0;
         let specs = self
-            .0
+            .commands
             .iter()
             .flat_map(|listed| std::iter::once(listed.spec).chain(listed.subcommands.iter().copied()));
         for spec in specs.filter(|spec| keep(spec)) {
@@ -244,7 +252,7 @@ mod tests {
     };
 
     fn answer(line: &str) -> String {
-        let catalogue = Catalogue::new([&PING, &FREQ, &OBJECT, &GET]);
+        let catalogue = Catalogue::new([&PING, &FREQ, &OBJECT, &GET], |name| Some(name));
         let argv: Vec<&str> = line.split(' ').collect();
         let argv = &argv[..];
         let mut reply = Reply::new(Vec::new(), Proto::Resp2);

@@ -194,7 +194,11 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
 /// Returns the catalogue of all commands that this server offers.
 pub fn catalogue() -> &'static Catalogue<'static> {
     static CATALOGUE: OnceLock<Catalogue<'static>> = OnceLock::new();
-    CATALOGUE.get_or_init(|| Catalogue::new(Registry::get().offered().map(|e| e.spec)))
+    CATALOGUE.get_or_init(|| {
+        Catalogue::new(Registry::get().offered().map(|e| e.spec), |name| {
+            Some(Registry::get().find_called(name)?.spec.name.as_bytes())
+        })
+    })
 }
 
 /// Calls `write`. If it writes an error, returns that error, so that the statistics count it.
