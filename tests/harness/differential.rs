@@ -97,6 +97,8 @@ impl Config {
 pub struct Servers {
     subject: Subject,
     oracle: Server,
+    /// The replication partners of the subject and the oracle.
+    partners: [Option<Server>; 2],
 }
 
 /// The server under test.
@@ -133,6 +135,10 @@ impl Servers {
         };
         let situation = config.situation;
         let oracle = situation.start(config.against.role(), options.clone())?;
+        let partners = [
+            situation.start_partner(Role::Subject, &options)?,
+            situation.start_partner(config.against.role(), &options)?,
+        ];
         let subject = match &config.planted {
             None if config.against == Oracle::Holdfast => {
                 ensure!(
@@ -148,7 +154,11 @@ impl Servers {
                 Subject::Single(situation.start(config.against.role(), options.directive(name, value))?)
             }
         };
-        Ok(Servers { subject, oracle })
+        Ok(Servers {
+            subject,
+            oracle,
+            partners,
+        })
     }
 }
 

@@ -82,8 +82,9 @@ fn matches_valkey_9_needs_oracles() -> Result<()> {
 #[test]
 #[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn matches_redis_8_in_each_situation_needs_oracles() -> Result<()> {
-    use Situation::{Cluster, OutOfMemory, Paused, Replica, StaleReplica, TooFewReplicas};
+    use Situation::{Cluster, LiveReplica, OutOfMemory, Paused, Replica, StaleReplica, TooFewReplicas};
     for situation in [
+        LiveReplica,
         Replica,
         StaleReplica,
         Paused,

@@ -9,8 +9,13 @@ use super::pool::Args;
 use super::side::Side;
 use crate::words::join_short;
 
-/// The test itself sends these commands, and not equally often to both servers.
-const OWN_COMMANDS: [&str; 3] = ["cmdstat_info", "cmdstat_client|pause", "cmdstat_client|unpause"];
+/// The test itself or a replica sends these commands, and not equally often to both servers.
+const OWN_COMMANDS: [&str; 4] = [
+    "cmdstat_replconf",
+    "cmdstat_info",
+    "cmdstat_client|pause",
+    "cmdstat_client|unpause",
+];
 
 /// Sets the counters to zero.
 pub(super) fn reset(side: &mut Side<'_>) -> Result<()> {

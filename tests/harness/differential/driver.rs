@@ -123,6 +123,7 @@ impl<'a> Driver<'a> {
             tally: Tally::default(),
             commands: 0,
         };
+        [driver.subject.partner, driver.oracle.partner] = servers.partners.each_ref().map(Option::as_ref);
         for side in [&mut driver.subject, &mut driver.oracle] {
             config.situation.switch(side, false)?;
             let reply = side.control.command("FLUSHALL")?;
@@ -163,7 +164,10 @@ impl<'a> Driver<'a> {
         }
         // On a replica and during a pause, Holdfast's PFCOUNT neither waits nor caches its result in the value.
         let uses_pfcount = matches!(unit, Unit::Commands(all) if all.iter().any(|(_, args)| args[0].eq_ignore_ascii_case(b"PFCOUNT")));
-        let must_not_write = matches!(self.config.situation, Situation::Replica | Situation::Paused);
+        let must_not_write = matches!(
+            self.config.situation,
+            Situation::LiveReplica | Situation::Replica | Situation::Paused
+        );
         if self.is_in_situation && (!is_regular || (uses_pfcount && must_not_write)) {
             return Ok(Ok(()));
         }

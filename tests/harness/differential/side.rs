@@ -21,7 +21,9 @@ use crate::words::join_short;
 const SCAN_PAGES: usize = 20_000;
 
 pub(super) struct Side<'a> {
-    server: &'a Server,
+    pub(super) server: &'a Server,
+    /// See [`Situation::start_partner`].
+    pub(super) partner: Option<&'a Server>,
     pub(super) subscriber: Client,
     pub(super) clients: Vec<Client>,
     pub(super) control: Client,
@@ -40,6 +42,7 @@ impl<'a> Side<'a> {
         last.command("HELLO 3")?;
         Ok(Side {
             server,
+            partner: None,
             clients,
             subscriber: Client::connect(address)?,
             control: Client::connect(address)?,

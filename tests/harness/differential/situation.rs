@@ -1,10 +1,11 @@
 //! The states of a server in which it refuses, redirects or delays commands, and how a run enters and leaves them.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::side::Side;
-use crate::ask::text;
+use crate::ask::{info, text};
 use crate::ports::free_cluster_ports;
+use crate::replication::{assert_same, follow, wait_for_sync};
 use crate::server::{Options, Role, Server};
 use crate::wait::wait_until;
 
@@ -13,6 +14,8 @@ use crate::wait::wait_until;
 pub enum Situation {
     /// A primary that accepts everything.
     Primary,
+    /// A read-only replica with a live link. In the first half of a round, its primary is its replica.
+    LiveReplica,
     /// A read-only replica that has lost its primary.
     Replica,
     /// A replica that has lost its primary, with `replica-serve-stale-data no`.
@@ -33,6 +36,13 @@ impl Situation {
         if self == Self::StaleReplica {
             options = options.directive("replica-serve-stale-data", "no");
         }
+        if self == Self::LiveReplica {
+            // A PING at the wrong moment would cause a full sync, which changes encodings.
+            options = options
+                .directive("repl-ping-replica-period", "3600")
+                .directive("repl-timeout", "7200")
+                .directive("repl-diskless-sync-delay", "0");
+        }
         if self != Self::Cluster {
             return Server::start(role, &options);
         }
@@ -49,10 +59,24 @@ impl Situation {
         Ok(server)
     }
 
+    /// Starts the other end of the replication link, if this situation has one.
+    pub(super) fn start_partner(self, role: Role, options: &Options) -> Result<Option<Server>> {
+        (self == Self::LiveReplica)
+            .then(|| self.start(role, options.clone()))
+            .transpose()
+    }
+
     /// Enters or leaves the situation.
     pub(super) fn switch(self, side: &mut Side<'_>, is_entering: bool) -> Result<()> {
         let (enter, leave) = match self {
             Self::Primary | Self::Cluster => return Ok(()),
+            Self::LiveReplica => {
+                let partner = side.partner.context("the server has no partner")?;
+                return match is_entering {
+                    true => demote(side.server, partner),
+                    false => demote(partner, side.server),
+                };
+            }
             // No server listens on port 1.
             Self::Replica | Self::StaleReplica => ("REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE"),
             Self::Paused => ("CLIENT PAUSE 3600000 WRITE", "CLIENT UNPAUSE"),
@@ -67,4 +91,20 @@ impl Situation {
         ensure!(reply == "+OK", "{command}: {reply}");
         Ok(())
     }
+}
+
+/// Makes `server` a replica of `successor`. If their roles were the reverse, Holdfast must have replicated all its data.
+fn demote(server: &Server, successor: &Server) -> Result<()> {
+    let mut client = successor.connect()?;
+    if info(&mut client, "replication", "role")? == "slave" {
+        match server.binary().is_redis() {
+            true => wait_for_sync(server, successor)?,
+            false => assert_same(server, successor)?,
+        }
+        client.text(&["REPLICAOF", "NO", "ONE"])?;
+    }
+    if info(&mut server.connect()?, "replication", "role")? == "master" {
+        follow(server, successor.address())?;
+    }
+    wait_for_sync(successor, server)
 }
