@@ -17,6 +17,7 @@ mod module_data;
 mod newer_types;
 mod rdb_round_trips;
 mod rdb_versions;
+mod released;
 mod save_commands;
 mod snapshot_disk_faults;
 mod snapshot_files;
