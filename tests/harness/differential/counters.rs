@@ -23,9 +23,11 @@ pub(super) fn reset(side: &mut Side<'_>) -> Result<()> {
     side.control.text(&["CONFIG", "RESETSTAT"]).map(drop)
 }
 
-/// Compares the calls, rejections and failures of each command, and the number of errors with each code.
+/// Compares the calls, rejections and failures of each command, and the number of errors with each code. With
+/// `with_lookups`, also compares the keyspace hits and misses.
 pub(super) fn compare(
     program: &[Args],
+    with_lookups: bool,
     subject: &mut Side<'_>,
     oracle: &mut Side<'_>,
 ) -> Result<Option<Difference>> {
@@ -33,6 +35,7 @@ pub(super) fn compare(
     let names: BTreeSet<_> = subject.keys().chain(oracle.keys()).collect();
     let differing = names
         .into_iter()
+        .filter(|name| with_lookups || !name.starts_with("keyspace_"))
         .find(|name| subject.get(*name) != oracle.get(*name));
     Ok(differing.map(|name| {
         let commands: Vec<_> = program.iter().map(|args| join_short(args)).collect();
@@ -53,7 +56,7 @@ fn read(side: &mut Side<'_>) -> Result<BTreeMap<String, String>> {
     let reply = side.control.command("INFO commandstats errorstats stats")?;
     let text = String::from_utf8_lossy(reply.bytes().context("INFO answers text")?);
     let is_compared = |name: &str| {
-        ["cmdstat_", "errorstat_", "total_error_replies"]
+        ["cmdstat_", "errorstat_", "total_error_replies", "keyspace_"]
             .iter()
             .any(|start| name.starts_with(start))
             && !OWN_COMMANDS.contains(&name)

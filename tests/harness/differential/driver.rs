@@ -229,9 +229,12 @@ impl<'a> Driver<'a> {
         }
         let program = std::mem::take(&mut self.program);
         let is_counted = self.commands < self.config.counted_commands;
+        // Redis counts extra lookups for some writes.
+        let with_lookups = self.is_in_situation && self.config.situation == Situation::LiveReplica;
         if std::mem::replace(&mut self.has_equal_programs, true)
             && is_counted
-            && let Some(difference) = counters::compare(&program, &mut self.subject, &mut self.oracle)?
+            && let Some(difference) =
+                counters::compare(&program, with_lookups, &mut self.subject, &mut self.oracle)?
         {
             return Ok(Err(difference));
         }

@@ -140,8 +140,12 @@ fn object(_: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
 }
 
-/// Returns the key's entry without recording an access.
+/// Returns the key's entry. Counts a hit or a miss, but records no access and no event.
 fn entry<'a>(ctx: &'a mut Ctx<'_, '_>, args: Args<'_>) -> Option<&'a Entry> {
+    match ctx.data.exists(args.get(2)) {
+        true => ctx.data.effects.hits += 1,
+        false => ctx.data.effects.misses += 1,
+    }
     ctx.data.peek_entry(args.get(2))
 }
 
