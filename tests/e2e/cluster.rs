@@ -1,6 +1,7 @@
 //! Tests cluster mode: membership, failovers, slot migration and the bus.
 
 mod acknowledged_writes;
+mod addresses;
 mod atomic_slot_migration;
 mod bus;
 mod cluster_wide;

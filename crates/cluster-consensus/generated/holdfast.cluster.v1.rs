@@ -1247,6 +1247,8 @@ pub enum CallService {
     Problem = 7,
     /// A node's load over the last hour (server: LoadRequest).
     Load = 8,
+    /// The client ports of a node (cluster: dial::PortsRequest).
+    Ports = 9,
 }
 impl CallService {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1264,6 +1266,7 @@ impl CallService {
             Self::Scripts => "CALL_SERVICE_SCRIPTS",
             Self::Problem => "CALL_SERVICE_PROBLEM",
             Self::Load => "CALL_SERVICE_LOAD",
+            Self::Ports => "CALL_SERVICE_PORTS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1278,6 +1281,7 @@ impl CallService {
             "CALL_SERVICE_SCRIPTS" => Some(Self::Scripts),
             "CALL_SERVICE_PROBLEM" => Some(Self::Problem),
             "CALL_SERVICE_LOAD" => Some(Self::Load),
+            "CALL_SERVICE_PORTS" => Some(Self::Ports),
             _ => None,
         }
     }

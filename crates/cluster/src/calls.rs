@@ -12,7 +12,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -55,11 +55,16 @@ pub enum CallError {
 type Answer = Pin<Box<dyn Future<Output = Option<(Bytes, Bytes)>> + Send>>;
 type Handler = Box<dyn Fn(Bytes, Instant) -> Option<Answer> + Send + Sync>;
 
+/// The nodes of one process.
+pub(crate) type Neighbors = Arc<RwLock<HashMap<NodeId, Weak<Calls>>>>;
+
 /// This node's calls and handlers.
 pub struct Calls {
     plane: Arc<dyn ClusterControl>,
     /// Unset in tests without a bus.
     bus: OnceLock<BusCalls>,
+    /// Replaces the bus in tests that run several nodes in one process.
+    pub(crate) neighbors: OnceLock<Neighbors>,
     handlers: RwLock<HashMap<u8, Handler>>,
 }
 
@@ -74,6 +79,7 @@ impl Calls {
         Arc::new(Self {
             plane,
             bus: OnceLock::new(),
+            neighbors: OnceLock::new(),
             handlers: RwLock::default(),
         })
     }
@@ -184,8 +190,13 @@ impl Calls {
     ) -> PendingCall<(R::Response, Bytes)> {
         let mut message = encode(request, vec![R::SERVICE as u8]);
         message.extend_from_slice(body);
-        if node == self.plane.view().get().me {
-            let answer = self.answer(message.into(), deadline);
+        let neighbor = self
+            .neighbors
+            .get()
+            .and_then(|all| all.read().get(&node)?.upgrade());
+        let own = (node == self.plane.view().get().me).then_some(self);
+        if let Some(calls) = own.or(neighbor.as_deref()) {
+            let answer = calls.answer(message.into(), deadline);
             let task =
                 control::spawn_owned(async move { tokio::time::timeout_at(deadline.into(), answer).await });
             return Box::pin(async move {

@@ -15,7 +15,7 @@
 //! obsolete      sets aside the data of a node that leaves     events        the history for CLUSTER EVENTS
 //! slot_owner    gives an empty slot to another node           requests      asks another node to do its part
 //! doubtful_keys keeps keys that no migration has moved        calls         typed requests between nodes
-//! round_pace    how often an idle node reports
+//! round_pace    how often an idle node reports                dial          connects to a node's client port
 //! ```
 //!
 //! Command routing is in [`holdfast_engine::routing`].
@@ -47,6 +47,7 @@ pub mod stray_keys;
 
 mod bus_access;
 pub mod cluster_wide;
+mod dial;
 mod down_reason;
 mod obsolete;
 mod requests;

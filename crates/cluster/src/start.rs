@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base_net::client::ClientLimits;
 use holdfast_cluster_consensus::engine::ConsensusEvent;
 use holdfast_cluster_consensus::runtime::BusLinks;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_replication::primary::AttachedReplica;
-use holdfast_replication::{ClusterHooks, Replication};
+use holdfast_replication::{ClusterHooks, PendingConnection, Replication};
 use holdfast_replication_log::ReplId;
 use holdfast_search::SearchService;
 use holdfast_storage::effects::DatabaseChange;
@@ -17,7 +18,7 @@ use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::round_pace::RoundPace;
 use super::search::SearchNode;
-use super::{Cluster, ViewOwner, convert, form, group, history, in_sync, react, requests, shape};
+use super::{Cluster, ViewOwner, convert, dial, form, group, history, in_sync, react, requests, shape};
 use crate::plane::ClusterControl;
 
 /// Starts cluster mode if it is enabled. Must be called before the server's threads start. Also returns the bus's
@@ -113,6 +114,7 @@ pub fn attach(
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");
     cluster.engine.listeners.add(&cluster);
+    dial::serve(&cluster);
     shape::serve(&cluster);
     cluster.calls.serve(&cluster, requests::respond);
     owner.apply_first(&cluster);
@@ -140,6 +142,16 @@ impl ClusterHooks for Cluster {
 
     fn may_connect(&self) -> bool {
         self.plane().group().is_confirmed
+    }
+
+    fn connect<'a>(
+        &'a self,
+        node: NodeId,
+        address: (&'a str, u16),
+        timeout: Duration,
+        limits: ClientLimits,
+    ) -> PendingConnection<'a> {
+        Box::pin(dial::connect(self, node, address, timeout, limits))
     }
 
     fn migration_offset(&self) -> Option<u64> {

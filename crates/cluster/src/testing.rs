@@ -16,6 +16,7 @@ use holdfast_replication::Replication;
 use parking_lot::Mutex;
 use rand::RngExt;
 
+use crate::calls::Neighbors;
 use crate::plane::{BusLink, ClusterControl, GroupStatus, PeerStatus, Pending, PlaneError};
 use crate::start::{attach, reconciler};
 use crate::view_owner::ViewHandle;
@@ -39,7 +40,7 @@ pub struct InMemoryControlPlane {
 
 /// The control planes of several servers in one process. Each sees an entry as soon as any of them has proposed it.
 #[derive(Clone, Debug, Default)]
-pub struct InMemoryGroup(Arc<Mutex<HashMap<NodeId, Member>>>);
+pub struct InMemoryGroup(Arc<Mutex<HashMap<NodeId, Member>>>, Neighbors);
 
 type Member = (Arc<ViewCell>, ViewHandle);
 
@@ -69,6 +70,8 @@ impl InMemoryGroup {
         members.insert(me, (Arc::clone(&plane.view), owner.handle()));
         drop(members);
         let cluster = attach(replication, Box::new(plane), Arc::default(), &mut owner);
+        self.1.write().insert(me, Arc::downgrade(&cluster.calls));
+        cluster.calls.neighbors.get_or_init(|| Arc::clone(&self.1));
         owner.spawn(&cluster, reconciler(&cluster))?;
         Ok(cluster)
     }

@@ -13,9 +13,12 @@ pub mod reconfigure;
 pub mod replica;
 pub mod sentinel;
 
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
+use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
 use holdfast_cluster_state::NodeId;
 use holdfast_config::ReplicationAcks;
 use holdfast_engine::Engine;
@@ -84,6 +87,9 @@ struct ReplicationState {
     is_shutting_down: bool,
 }
 
+/// A connection to another node that is being opened.
+pub type PendingConnection<'a> = Pin<Box<dyn Future<Output = Result<RespClient, ClientError>> + 'a>>;
+
 /// Callbacks that replication uses to notify and query the cluster layer.
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
@@ -97,6 +103,14 @@ pub trait ClusterHooks: Send + Sync {
     /// Returns `false` while this node may be a copy of a running replica. Its connection to the primary would replace
     /// that of the original. The cluster wakes the replica thread when the result changes to `true`.
     fn may_connect(&self) -> bool;
+    /// Connects to the client port of `node`. Fails unless that node confirms that it has `address`.
+    fn connect<'a>(
+        &'a self,
+        node: NodeId,
+        address: (&'a str, u16),
+        timeout: Duration,
+        limits: ClientLimits,
+    ) -> PendingConnection<'a>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
     /// Called on a replica before a full sync replaces its data with the history `id`. May block.

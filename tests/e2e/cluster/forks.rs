@@ -112,7 +112,10 @@ fn a_fork_serves_beside_its_original_and_has_its_own_backups() -> Result<()> {
     [original, 2, twin].into_iter().for_each(|node| nodes.kill(node));
     nodes.start_at(twin, nodes.place(original))?;
     wait_until("the original's replica is refused", || {
-        Ok(nodes[replica].log().contains("of another cluster"))
+        let log = nodes[replica].log();
+        Ok(log
+            .lines()
+            .any(|line| line.contains("nothing was sent") && line.contains("another node has its address")))
     })
     .with_context(|| nodes[replica].log())
 }

@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
-use holdfast_cluster_state::MigrationId;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
+use holdfast_cluster_state::{MigrationId, NodeId};
 use holdfast_engine::crash;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::write_stop::{StopCause, WriteStop};
@@ -188,6 +188,7 @@ fn propose(cluster: &Cluster, entry: ClusterEntry) -> Result<(), PlaneError> {
 struct ExportAttempt<'a> {
     cluster: &'a Arc<Cluster>,
     migration: &'a Migration,
+    target: NodeId,
     host: String,
     port: u16,
     began: Instant,
@@ -219,6 +220,7 @@ impl<'a> ExportAttempt<'a> {
         Ok(Self {
             cluster,
             migration,
+            target: node.id,
             host: node.endpoint.ip.clone(),
             port: endpoint::port(&node.endpoint, cluster.engine.config.tls_replication()),
             began: Instant::now(),
@@ -258,7 +260,8 @@ impl<'a> ExportAttempt<'a> {
         let stopped = || self.is_stopped();
         self.stage(MigrationStage::Connecting);
         let mut sender = SlotSender::connect(
-            &self.cluster.engine,
+            self.cluster,
+            self.target,
             &self.host,
             self.port,
             self.time_limit(),

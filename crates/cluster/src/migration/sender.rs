@@ -11,8 +11,10 @@ use std::io;
 use std::time::Duration;
 
 use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
-use holdfast_engine::Engine;
+use holdfast_cluster_state::NodeId;
 use holdfast_resp::parse_i64;
+
+use crate::{Cluster, dial};
 
 /// Timeout for connecting to the target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,7 +79,8 @@ impl<'a> SlotSender<'a> {
     /// # Errors
     /// See [`SendError`].
     pub fn connect(
-        engine: &Engine,
+        cluster: &Cluster,
+        target: NodeId,
         host: &str,
         port: u16,
         time_limit: Duration,
@@ -87,10 +90,9 @@ impl<'a> SlotSender<'a> {
             timeout: time_limit,
             max_reply_bytes: MAX_LINE_BYTES,
         };
-        let (config, tls) = (&engine.config, &engine.tls);
+        let config = &cluster.engine.config;
         let client = wait(stopped, time_limit, async {
-            let mut client =
-                RespClient::connect_to_node(config, tls, (host, port), CONNECT_TIMEOUT, limits).await?;
+            let mut client = dial::connect(cluster, target, (host, port), CONNECT_TIMEOUT, limits).await?;
             let (user, password) = (config.masteruser(), config.masterauth());
             client.log_in(&user, &password).await?;
             Ok(client)

@@ -178,6 +178,10 @@ pub(super) async fn connect(replication: &Replication, link: &PrimaryLink) -> Re
     };
     let (engine, timeout) = (&replication.engine, CONNECT_TIMEOUT.min(limits.timeout));
     let address = (link.host.as_str(), link.port);
+    if let Some(node) = link.node {
+        let cluster = replication.hooks().ok_or(LinkError::Stopped)?;
+        return Ok(cluster.connect(node, address, timeout, limits).await?);
+    }
     Ok(RespClient::connect_to_node(&engine.config, &engine.tls, address, timeout, limits).await?)
 }
 

@@ -1,0 +1,94 @@
+//! Tests the addresses of nodes. Above all, a stranger that has taken one over must get nothing.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use anyhow::{Result, ensure};
+use holdfast_tests::cluster::{Cluster, Formation, Setup};
+use holdfast_tests::ports::free_port;
+use holdfast_tests::replication::wait_for_link;
+use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+
+const PASSWORD: &str = "the-password";
+
+/// Listens on the client port of a dead node.
+struct Stranger(TcpListener);
+
+impl Stranger {
+    fn replace(nodes: &mut Cluster, node: usize) -> Result<Self> {
+        nodes.kill(node);
+        let listener = TcpListener::bind(nodes.address(node))?;
+        listener.set_nonblocking(true)?;
+        Ok(Self(listener))
+    }
+
+    /// Checks that the next connection ends without a byte.
+    fn expect_silent_visit(&self) -> Result<()> {
+        let (mut stream, _) = wait_for("a node connects", || Ok(self.0.accept().ok()))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+        let mut bytes = [0; 1024];
+        let mut len = stream.read(&mut bytes)?;
+        if bytes[..len].ends_with(b"PING\r\n") {
+            stream.write_all(b"+PONG\r\n")?;
+            len += stream.read(&mut bytes[len..])?;
+        }
+        ensure!(len == 0, "the stranger got {}", bytes[..len].escape_ascii());
+        Ok(())
+    }
+}
+
+fn start_with_password(setup: Setup) -> Result<Cluster> {
+    Cluster::start(Setup {
+        password: Some(PASSWORD.to_owned()),
+        ..setup
+    })
+}
+
+#[test]
+fn a_replica_sends_nothing_to_a_stranger() -> Result<()> {
+    // Two nodes cannot fail over, so the replica keeps its dead primary.
+    let mut nodes = start_with_password(Setup::one_shard(0, &[]))?;
+    let stranger = Stranger::replace(&mut nodes, 0)?;
+    stranger.expect_silent_visit()?;
+
+    // Now a node of another cluster has the bus port, and even knows the password.
+    let bus_port = nodes[0].bus_port().to_string();
+    let options = Options::new()
+        .directive("cluster-enabled", "yes")
+        .directive("cluster-port", &bus_port)
+        .directive("masterauth", PASSWORD);
+    let _other = Server::start(Role::Subject, &options)?;
+    wait_until("the replica has met the other node", || {
+        stranger.expect_silent_visit()?;
+        Ok(nodes[1].log().contains("another node has its address"))
+    })
+}
+
+#[test]
+fn a_primary_confirms_its_current_port_without_a_majority() -> Result<()> {
+    let mut nodes = Cluster::start(Setup {
+        replicas: 4,
+        ..Setup::one_shard(0, &[])
+    })?;
+    wait_until("all nodes vote", || {
+        Ok(nodes[0].field("cluster_raft_voters")? == "5")
+    })?;
+    (2..5).for_each(|node| nodes.kill(node));
+    nodes[0].ok(&format!("CONFIG SET cluster-announce-port {}", free_port()?))?;
+    nodes[0].call(&["CLIENT", "KILL", "TYPE", "replica"])?;
+    wait_until("the old port is refused", || {
+        Ok(nodes[1].log().contains("has another address now"))
+    })?;
+    nodes[0].ok("CONFIG SET cluster-announce-port 0")?;
+    wait_for_link(nodes.server(1)?)
+}
+
+#[test]
+fn a_migration_sends_nothing_to_a_stranger() -> Result<()> {
+    let mut nodes = start_with_password(Setup::nodes(2, Formation::Assigned, &[]))?;
+    // Keep the migration from finishing.
+    nodes[1].ok("ACL SETUSER default -cluster|syncslots")?;
+    nodes.migrate(0, 1, 0, 10)?;
+    Stranger::replace(&mut nodes, 1)?.expect_silent_visit()
+}
