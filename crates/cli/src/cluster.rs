@@ -197,12 +197,21 @@ fn give_role(status: &Status, name: &str, role: Role) -> Result<Change> {
         replica.name,
         status.find(&shard.primary)?.name
     );
-    let address = replica.address.clone();
+    let id = replica.id.clone();
     Ok(Change::new(
         "Fail over",
         Plan::of([("failover", step)]),
         move |client| {
-            *client = client.visit(&address)?;
+            // The replica may have died while the tool asked for consent, and a stranger may have its address.
+            let status = client.status()?;
+            let replica = status.find(&id)?;
+            if !replica.up {
+                return Err(format!(
+                    "{} does not answer any more. Nothing was changed.",
+                    replica.name
+                ));
+            }
+            *client = client.visit(&replica.address)?;
             client.call(&["FAILOVER"]).map(drop)
         },
     ))

@@ -1,13 +1,14 @@
 //! Tests the addresses of nodes. Above all, a stranger that has taken one over must get nothing.
 
-use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::process::{Child, Command, Stdio};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::{Cluster, Formation, Setup};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::replication::wait_for_link;
-use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::server::{Binary, Options, Role, Server};
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 
 const PASSWORD: &str = "the-password";
@@ -21,6 +22,15 @@ impl Stranger {
         let listener = TcpListener::bind(nodes.address(node))?;
         listener.set_nonblocking(true)?;
         Ok(Self(listener))
+    }
+
+    /// Checks that `tool` fails with `reason`, and has not connected.
+    fn expect_no_visit(&self, tool: Child, reason: &str) -> Result<()> {
+        let output = tool.wait_with_output()?;
+        ensure!(self.0.accept().is_err(), "the tool has connected");
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(!output.status.success() && error.contains(reason), "{error}");
+        Ok(())
     }
 
     /// Checks that the next connection ends without a byte.
@@ -91,4 +101,52 @@ fn a_migration_sends_nothing_to_a_stranger() -> Result<()> {
     nodes[1].ok("ACL SETUSER default -cluster|syncslots")?;
     nodes.migrate(0, 1, 0, 10)?;
     Stranger::replace(&mut nodes, 1)?.expect_silent_visit()
+}
+
+fn start_tool(arguments: &str, at: SocketAddr) -> Result<Child> {
+    let arguments = format!("{arguments} -a {PASSWORD} -h {} -p {}", at.ip(), at.port());
+    let mut tool = Command::new(Binary::find(Role::Subject)?.path());
+    tool.args(arguments.split(' '))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    Ok(tool.spawn()?)
+}
+
+#[test]
+fn a_restore_does_not_log_in_at_a_stranger() -> Result<()> {
+    let store = tempfile::tempdir()?;
+    let store = store.path().display().to_string();
+    let mut nodes = start_with_password(Setup::nodes(
+        2,
+        Formation::Assigned,
+        &[("backup-destination", &store)],
+    ))?;
+    let name = nodes[0].text(&["HF.BACKUP", "START", "WAIT"])?;
+    let stranger = Stranger::replace(&mut nodes, 1)?;
+    let tool = start_tool(
+        &format!("restore {store} --name {name} --timeout 4"),
+        nodes.address(0),
+    )?;
+    stranger.expect_no_visit(tool, "does not answer")
+}
+
+#[test]
+fn a_promotion_does_not_log_in_at_a_stranger() -> Result<()> {
+    let mut nodes = start_with_password(Setup::one_shard(0, &[]))?;
+    ensure!(
+        start_tool("cluster status --wait", nodes.address(0))?
+            .wait_with_output()?
+            .status
+            .success()
+    );
+    let mut tool = start_tool(
+        &format!("cluster promote {} --timeout 20", nodes.id(1)),
+        nodes.address(0),
+    )?;
+    // Wait for the question.
+    BufReader::new(tool.stderr.as_mut().context("no output")?).skip_until(b'?')?;
+    let stranger = Stranger::replace(&mut nodes, 1)?;
+    tool.stdin.take().context("no input")?.write_all(b"y\n")?;
+    stranger.expect_no_visit(tool, "does not answer any more")
 }

@@ -37,6 +37,8 @@ pub enum WriteMode {
 
 pub struct RestoreNode {
     pub link: ServerLink,
+    /// False for Redis and Valkey.
+    pub is_holdfast: bool,
     /// The size of the largest command that the node accepts.
     max_command_bytes: usize,
     /// The value of `evicted_keys` before the restore.
@@ -49,12 +51,14 @@ impl RestoreNode {
     pub fn new(link: ServerLink) -> Result<Self> {
         let mut node = Self {
             link,
+            is_holdfast: false,
             max_command_bytes: usize::MAX,
             evicted_keys: None,
             previous_history: None,
         };
         // Redis and Valkey neither report nor enforce the marker, and do not know this command.
-        if node.info("persistence", "restore_incomplete:")?.is_some() {
+        node.is_holdfast = node.info("persistence", "restore_incomplete:")?.is_some();
+        if node.is_holdfast {
             node.link.call(&[b"HF.BACKUP", b"ACCESS"])?;
         }
         node.previous_history = node.info("replication", "master_replid2:")?;

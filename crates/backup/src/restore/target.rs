@@ -2,7 +2,7 @@
 //! the *marker*, which flags the restore as incomplete until all data has arrived.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::{SLOTS, SlotSet};
 use holdfast_engine::crash;
@@ -24,6 +24,9 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a redirection is followed, because the new owner may learn of the migration later than the old one.
 const REDIRECTION_PAUSE: Duration = Duration::from_millis(50);
 const MAX_REDIRECTIONS: usize = 600;
+/// The longest wait for a primary that does not answer the other nodes, and the interval between checks.
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(30);
+const PRIMARY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct RestoreTarget {
     /// The primaries. Never empty.
@@ -43,6 +46,7 @@ impl RestoreTarget {
         let is_cluster = seed.info("cluster", "cluster_enabled:")?.as_deref() == Some("1");
         let (mut nodes, mut owners) = (Vec::new(), vec![0; usize::from(SLOTS)]);
         if is_cluster {
+            wait_for_primaries(&mut seed, connection)?;
             for ((host, port), slots) in primaries(&mut seed.link)? {
                 slots
                     .iter()
@@ -170,6 +174,11 @@ impl RestoreTarget {
                 return Ok(self.nodes.iter().map(|node| node.link.existing_keys).sum());
             }
             std::thread::sleep(REDIRECTION_PAUSE);
+            for (slot, (host, port)) in redirected.iter().flat_map(|(_, moved)| moved) {
+                if let Some(owner) = self.node_at(host, *port)? {
+                    self.owners[usize::from(*slot)] = owner;
+                }
+            }
             redirected
                 .iter()
                 .try_for_each(|(pipeline, moved)| self.redirect(pipeline, moved))?;
@@ -177,6 +186,26 @@ impl RestoreTarget {
         Err(failed(
             "the nodes keep redirecting to each other; check CLUSTER INFO",
         ))
+    }
+
+    /// Returns the index of the node with this address, and connects to it if it is new. Returns `None` if a node had
+    /// to be awaited, because the address may be outdated by then. No commands may be queued.
+    fn node_at(&mut self, host: &str, port: u16) -> Result<Option<usize>> {
+        let host = if host.is_empty() {
+            &self.connection.host
+        } else {
+            host
+        };
+        let address = format!("{host}:{port}");
+        if let Some(index) = self.nodes.iter().position(|node| node.link.address == address) {
+            return Ok(Some(index));
+        }
+        if wait_for_primaries(&mut self.nodes[0], &self.connection)? {
+            return Ok(None);
+        }
+        self.nodes
+            .push(RestoreNode::new(self.connection.open(host, port)?)?);
+        Ok(Some(self.nodes.len() - 1))
     }
 
     /// Queues all commands of `pipeline` for the `moved` slots again, so a value in pieces starts with its DEL.
@@ -193,27 +222,11 @@ impl RestoreTarget {
                 [b"XGROUP" | b"BLESS", _, key, ..] | [_, key, ..] => key_slot(key),
                 _ => continue,
             };
-            let Some((host, port)) = moved.get(&slot) else {
-                continue;
-            };
-            let host = if host.is_empty() {
-                &self.connection.host
-            } else {
-                host
-            };
-            let address = format!("{host}:{port}");
-            let owner = self
-                .nodes
-                .iter()
-                .take_while(|node| node.link.address != address)
-                .count();
-            if owner == self.nodes.len() {
-                self.nodes
-                    .push(RestoreNode::new(self.connection.open(host, *port)?)?);
+            if moved.contains_key(&slot) {
+                let link = &mut self.nodes[self.owners[usize::from(slot)]].link;
+                link.select(db);
+                link.queue(&words);
             }
-            self.owners[usize::from(slot)] = owner;
-            self.nodes[owner].link.select(db);
-            self.nodes[owner].link.queue(&words);
         }
         Ok(())
     }
@@ -288,6 +301,38 @@ impl RestoreTarget {
             .link
             .call(&[b"FUNCTION", b"LOAD", b"REPLACE", code])
             .map(drop)
+    }
+}
+
+/// Waits until `node` reaches every primary on the cluster bus. Call this before a login at an address that the cluster
+/// has named, because a stranger may have the address of a dead primary. Returns `true` if it had to wait.
+fn wait_for_primaries(node: &mut RestoreNode, connection: &RestoreConnection) -> Result<bool> {
+    if !node.is_holdfast {
+        return Ok(false);
+    }
+    let deadline = Instant::now() + PRIMARY_TIMEOUT.min(Duration::from_secs(connection.timeout.into()));
+    let mut has_waited = false;
+    loop {
+        let reply = node.link.call(&[b"CLUSTER", b"STATUS"])?;
+        let status: serde_json::Value = serde_json::from_slice(bytes(&reply)).map_err(failed)?;
+        let list = |name: &str| {
+            status[name]
+                .as_array()
+                .ok_or_else(|| failed("invalid reply to CLUSTER STATUS"))
+        };
+        let (nodes, shards) = (list("nodes")?, list("shards")?);
+        let mut down = nodes.iter().filter(|node| node["up"] != true);
+        let Some(dead) = down.find(|node| shards.iter().any(|shard| shard["primary"] == node["id"])) else {
+            return Ok(has_waited);
+        };
+        if Instant::now() >= deadline {
+            return Err(failed(format!(
+                "the primary {} does not answer; see 'holdfast cluster status'",
+                dead["name"]
+            )));
+        }
+        has_waited = true;
+        std::thread::sleep(PRIMARY_POLL_INTERVAL);
     }
 }
 

@@ -10,12 +10,15 @@ use super::Result;
 use super::status::Status;
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the address of a member is trusted after a status has shown it as up. A stranger may have it later.
+const ADDRESS_LIFETIME: Duration = Duration::from_secs(30);
 
 pub struct ClusterClient<'a> {
     options: &'a RestoreConnection,
     link: ServerLink,
     /// The addresses of the members that were up at the last status. Empty if that status had no shards.
     members: Vec<String>,
+    members_seen_at: Instant,
 }
 
 impl<'a> ClusterClient<'a> {
@@ -40,6 +43,7 @@ impl<'a> ClusterClient<'a> {
             options,
             link: options.open(host, port).map_err(|error| error.to_string())?,
             members: Vec::new(),
+            members_seen_at: Instant::now(),
         })
     }
 
@@ -72,24 +76,27 @@ impl<'a> ClusterClient<'a> {
         if !status.shards.is_empty() {
             let up = status.nodes.iter().filter(|node| node.up);
             self.members = up.map(|node| node.address.clone()).collect();
+            self.members_seen_at = Instant::now();
         } else if !self.members.is_empty() {
             return Err(format!("{} has left the cluster", self.link.address));
         }
         Ok(status)
     }
 
-    /// Returns the status from any member, starting with the connected one.
+    /// Returns the status from any member, starting with the connected one. Retries only the address from the command
+    /// line, because that of a member which has failed may pass to a stranger.
     pub fn status_from_any(&mut self) -> Result<Status> {
         let error = match self.status() {
             Ok(status) => return Ok(status),
             Err(error) => error,
         };
-        let mut addresses = vec![format!("{}:{}", self.options.host, self.options.port)];
-        addresses.extend_from_slice(&self.members);
+        let named = format!("{}:{}", self.options.host, self.options.port);
+        let (mut members, seen_at) = (self.members.clone().into_iter(), self.members_seen_at);
         let deadline = self.deadline();
         while Instant::now() < deadline {
-            for address in &addresses {
-                if let Ok(other) = self.visit(address) {
+            let trusted = members.by_ref().filter(|_| seen_at.elapsed() < ADDRESS_LIFETIME);
+            for address in std::iter::once(named.clone()).chain(trusted) {
+                if let Ok(other) = self.visit(&address) {
                     self.link = other.link;
                     if let Ok(status) = self.status() {
                         return Ok(status);

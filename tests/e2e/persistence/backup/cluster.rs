@@ -106,6 +106,8 @@ fn a_restore_follows_slots_that_move() -> Result<()> {
     run(paused, &["CLIENT PAUSE 600000 WRITE"])?;
     std::thread::scope(|scope| {
         let tool = scope.spawn(|| restore(&path, first, &[]));
+        // CLUSTER STATUS blocks the tool too, but before it sends SELECT.
+        wait_for_reply(paused, "INFO commandstats", "cmdstat_select")?;
         wait_for_reply(paused, "INFO clients", "blocked_clients:1")?;
         let id = nodes[2].text(&["CLUSTER", "MYID"])?;
         run(
