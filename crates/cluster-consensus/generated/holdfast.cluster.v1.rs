@@ -1243,7 +1243,7 @@ pub enum CallService {
     Backup = 5,
     /// The sources of cached scripts (forwarding: SourcesRequest).
     Scripts = 6,
-    /// Whether a primary serves its clients (server: ProblemRequest).
+    /// Whether a primary serves its clients (cluster: service::ProblemRequest).
     Problem = 7,
     /// A node's load over the last hour (server: LoadRequest).
     Load = 8,

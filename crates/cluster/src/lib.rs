@@ -16,6 +16,7 @@
 //! slot_owner    gives an empty slot to another node           requests      asks another node to do its part
 //! doubtful_keys keeps keys that no migration has moved        calls         typed requests between nodes
 //! round_pace    how often an idle node reports                dial          connects to a node's client port
+//! service       whether clients are being served
 //! ```
 //!
 //! Command routing is in [`holdfast_engine::routing`].
@@ -38,6 +39,7 @@ pub mod migration;
 pub mod plane;
 pub mod react;
 mod search;
+pub mod service;
 pub mod shape;
 pub mod slot_owner;
 pub mod slots;

@@ -18,7 +18,9 @@ use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::round_pace::RoundPace;
 use super::search::SearchNode;
-use super::{Cluster, ViewOwner, convert, dial, form, group, history, in_sync, react, requests, shape};
+use super::{
+    Cluster, ViewOwner, convert, dial, form, group, history, in_sync, react, requests, service, shape,
+};
 use crate::plane::ClusterControl;
 
 /// Starts cluster mode if it is enabled. Must be called before the server's threads start. Also returns the bus's
@@ -115,6 +117,7 @@ pub fn attach(
     assert!(is_first, "a server is a node of one cluster");
     cluster.engine.listeners.add(&cluster);
     dial::serve(&cluster);
+    service::serve(&cluster);
     shape::serve(&cluster);
     cluster.calls.serve(&cluster, requests::respond);
     owner.apply_first(&cluster);

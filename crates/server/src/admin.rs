@@ -1,7 +1,6 @@
 //! Connects the admin port to the server.
 
 mod load;
-mod status;
 
 use std::future::ready;
 use std::io;
@@ -13,9 +12,8 @@ use holdfast_acl::Account;
 use holdfast_admin::row::InfoLine;
 use holdfast_admin::{AdminBackend, BackendFuture, HttpPeer, LoadSample, ServiceReport};
 use holdfast_base_net::bind::Service;
+use holdfast_cluster::service::{self, SHUTTING_DOWN, is_shutting_down, refusal};
 use holdfast_cluster::{in_sync, shape, stall};
-use holdfast_engine::Engine;
-use holdfast_engine::registry::Registry;
 
 use crate::info::{self, Snapshot};
 use crate::net::listener;
@@ -23,9 +21,6 @@ use crate::server::Server;
 
 /// A node counts as isolated after this many failover times without a Raft leader. An election takes less.
 const ISOLATED_FAILOVER_TIMES: u64 = 3;
-/// How long the console waits for the answer of another node.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-const SHUTTING_DOWN: &str = "The server is shutting down.";
 /// Does not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the probes.
 const CLUSTER_DOWN: &str = "The cluster is down. CLUSTER INFO shows the reason.";
 
@@ -36,24 +31,11 @@ pub(crate) fn start(server: &Arc<Server>, sockets: Vec<std::net::TcpListener>) -
         cluster
             .calls
             .serve(server, |server, request| ready(load::answer(&server, &request)));
-        cluster.calls.serve(server, |server, status::ProblemRequest| {
-            ready(status::own_problem(&server))
-        });
     }
     if cluster.is_some() || !sockets.is_empty() {
         Arc::clone(&server.load).start(Arc::clone(&server.engine));
     }
     holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(server), sockets)
-}
-
-/// Returns the error with which the server's state makes `command` fail, if any.
-fn refusal(engine: &Engine, command: &[u8]) -> Option<String> {
-    let error = engine.refusal(Registry::get().find(command)?, None);
-    error.as_deref().or(engine.scripts.busy.text()).map(str::to_owned)
-}
-
-fn is_shutting_down(engine: &Engine) -> bool {
-    engine.shutdown.is_cancelled() || engine.shutdown_elapsed().is_some()
 }
 
 impl AdminBackend for Server {
@@ -130,7 +112,12 @@ impl AdminBackend for Server {
     }
 
     fn service_report(&self) -> BackendFuture<'_, ServiceReport> {
-        Box::pin(status::report(self))
+        Box::pin(async move {
+            match self.cluster.get() {
+                Some(cluster) => service::problems(cluster).await.into_report(),
+                None => ServiceReport::new(1, Vec::from_iter(service::own_problem(&self.replication, None))),
+            }
+        })
     }
 
     fn load_samples<'b>(

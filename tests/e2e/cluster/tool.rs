@@ -246,6 +246,15 @@ fn unowned_slots_and_refused_writes_are_outages() -> Result<()> {
     node.ok("CLUSTER ADDSLOTS 16382 16383")?;
     assert!(tool(node, "status --wait")?.starts_with("UP"));
     check("")?;
+    node.ok("SET key value")?;
+    for (cause, reason, cure) in [
+        ("CONFIG SET maxmemory 1", "maxmemory", "CONFIG SET maxmemory 0"),
+        ("CLIENT PAUSE 1000000 WRITE", "paused", "CLIENT UNPAUSE"),
+    ] {
+        node.ok(cause)?;
+        assert_fails(tool(node, "status"), reason);
+        node.ok(cure)?;
+    }
     node.ok("CONFIG SET min-replicas-to-write 1")?;
     wait_for_outage(node, "DOWN", "NOREPLICAS")
 }

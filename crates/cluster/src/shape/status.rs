@@ -2,18 +2,18 @@
 //!
 //! Must not know: RESP.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_cluster_shape::{Health, Plan, Step, StepAction, next_step, risks};
 use holdfast_cluster_state::state::{Node, Observed, Voting};
-use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS};
+use holdfast_cluster_state::{NodeGroupId, NodeId};
 use holdfast_engine::routing::endpoint;
 use serde_json::{Value, json};
 
 use super::survey::Survey;
 use crate::Cluster;
 use crate::plane::PlaneError;
+use crate::service::{self, ClusterProblems};
 
 /// Number of surveys after which the status is reported although the state keeps changing.
 const MAX_SURVEYS: usize = 3;
@@ -35,9 +35,10 @@ pub async fn status_json(cluster: &Arc<Cluster>, by_tls: bool) -> Result<String,
             survey = Survey::take(cluster).await;
         }
     }
+    let problems = service::problems(cluster).await;
     let leader = cluster.plane().group().leader;
     let first = super::driver::first_shape(&cluster.engine.config, &survey.view.state);
-    super::compute(move || survey.status(first, leader, by_tls).to_string()).await
+    super::compute(move || survey.status(&problems, first, leader, by_tls).to_string()).await
 }
 
 fn steps(plan: &Plan) -> Value {
@@ -53,7 +54,13 @@ fn steps(plan: &Plan) -> Value {
 }
 
 impl Survey {
-    fn status(&self, first: Option<Step>, leader: Option<NodeId>, by_tls: bool) -> Value {
+    fn status(
+        &self,
+        problems: &ClusterProblems,
+        first: Option<Step>,
+        leader: Option<NodeId>,
+        by_tls: bool,
+    ) -> Value {
         let (state, intent) = (&self.view.state, &self.view.state.intent);
         let (mut plan, running) = (Plan::new(state, &self.facts), self.running());
         plan.steps.splice(..0, first);
@@ -83,7 +90,7 @@ impl Survey {
         } else {
             "off"
         };
-        let (unserved_slots, outages) = self.outages();
+        let (unserved_slots, outages) = problems.outages();
         let mut shards = Vec::from_iter(state.first_slots());
         shards.sort_by_key(|(_, first_slot)| *first_slot);
         json!({
@@ -106,33 +113,6 @@ impl Survey {
             "shards": Value::from_iter(shards.iter().map(|(id, _)| self.shard(*id))),
             "nodes": Value::from_iter(state.nodes.values().map(|node| self.node(node, by_tls))),
         })
-    }
-
-    /// Returns the number of slots for which requests fail, and one sentence for each reason.
-    fn outages(&self) -> (usize, Vec<String>) {
-        let state = &self.view.state;
-        let mut unserved = usize::from(SLOTS) - state.assigned();
-        let mut outages = Vec::from_iter((unserved > 0).then(|| format!("{unserved} slots have no owner")));
-        let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-        for (group, slots) in state.slots_by_node_group() {
-            let primary = state.node_groups[&group].primary;
-            let reason = match self.reports.get(&primary) {
-                Some(report) => report.outage.as_deref(),
-                None => Some("no answer, and no replica has taken over"),
-            };
-            if let Some(reason) = reason
-                && !slots.is_empty()
-            {
-                unserved += slots.len();
-                by_reason.entry(reason).or_default().push(state.name_of(primary));
-            }
-        }
-        outages.extend(
-            by_reason
-                .iter()
-                .map(|(reason, names)| format!("{}: {reason}", names.join(", "))),
-        );
-        (unserved, outages)
     }
 
     /// Describes the migrations and syncs between live nodes.

@@ -11,7 +11,6 @@ use holdfast_base_threads::blocking;
 use holdfast_cluster_shape::{Facts, Health, NodeFacts};
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{Node, View};
-use holdfast_engine::registry::Registry;
 use holdfast_replication::replica::LinkState;
 use serde::{Deserialize, Serialize};
 
@@ -63,8 +62,6 @@ pub(super) struct NodeReport {
     pub trouble: Option<String>,
     /// Says why this replica cannot sync. That need not stop other work.
     pub failing_sync: Option<String>,
-    /// Says why this primary refuses or delays requests.
-    pub outage: Option<String>,
     /// The slots of a primary with their sizes, or `None` while it measures them.
     pub slot_bytes: Option<Vec<(u16, u64)>>,
 }
@@ -189,26 +186,8 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         wants_to_leave: cluster.shape.wants_to_leave.load(Ordering::Relaxed),
         trouble: trouble(cluster, &view),
         failing_sync: failing_sync(cluster, &view),
-        outage: outage(cluster, &view),
         slot_bytes: sizes.map(|sizes| slots.iter().zip(sizes).collect()),
     })
-}
-
-fn outage(cluster: &Cluster, view: &View) -> Option<String> {
-    if !view.is_primary() {
-        return None;
-    }
-    let engine = &cluster.engine;
-    let write_refusal = || Some(engine.refusal(Registry::get().find(b"set")?, None)?.into_owned());
-    cluster
-        .down_reason(&engine.config, view)
-        .or_else(write_refusal)
-        .or_else(|| {
-            Some(format!(
-                "writes wait, because {}",
-                cluster.in_sync.blocked_reason()?
-            ))
-        })
 }
 
 fn trouble(cluster: &Cluster, view: &View) -> Option<String> {

@@ -7,10 +7,10 @@ use std::io;
 use holdfast_acl::Account;
 use holdfast_admin::LoadSample;
 use holdfast_cluster::calls::{CallService, Request};
+use holdfast_cluster::service::CALL_TIMEOUT;
 use holdfast_cluster_state::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::CALL_TIMEOUT;
 use crate::server::Server;
 
 /// Asks a node for its latest samples.
