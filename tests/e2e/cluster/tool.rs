@@ -1,12 +1,13 @@
 //! Tests `holdfast cluster`. docs/operations/scaling.md covers growing and shrinking, and the chart's test covers TLS.
 
 use std::io::Write;
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Binary, Role};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_for, wait_until};
 use serde_json::Value;
 
 /// Runs the tool against `node`. Returns its standard output, or fails with all its output.
@@ -316,5 +317,26 @@ fn a_change_that_lowers_protection_warns_before_it_asks() -> Result<()> {
     ] {
         assert_fails(tool(&nodes[0], change), &format!("{warning}.\nContinue?"));
     }
+    Ok(())
+}
+
+#[test]
+fn the_status_reports_an_unfinished_upgrade() -> Result<()> {
+    let nodes = Cluster::one_owner(2, &[])?;
+    assert!(!tool(&nodes[0], "status --wait")?.contains("upgrade"));
+    // Only one version is built, so replay a changed reply.
+    let mut status = json(&nodes[0], "status --wait")?;
+    status["nodes"][0]["version"] = "0.0.1".into();
+    let (status, listener) = (status.to_string(), TcpListener::bind("127.0.0.1:0")?);
+    let port = listener.local_addr()?.port();
+    let run = std::thread::spawn(move || holdfast(&format!("cluster status -p {port}"), ""));
+    listener.set_nonblocking(true)?;
+    let (mut stream, _) = wait_for("the tool connects", || Ok(listener.accept().ok()))?;
+    write!(stream, "${}\r\n{status}\r\n", status.len())?;
+    let text = run.join().expect("the tool's thread does not panic")?;
+    assert!(
+        text.contains("An upgrade is unfinished: the nodes run 0.0.1 and "),
+        "{text}"
+    );
     Ok(())
 }
