@@ -382,6 +382,7 @@ fn converted(cluster: &Arc<Cluster>, view: &View, conversion: &Conversion) {
     if serves || was.slots.is_empty() {
         tracing::info!("Conversion from Redis Cluster complete. The Redis file is kept as {kept}");
         if let Some(primary) = was.primary.filter(|_| view.is_primary()) {
+            let primary = view.state.name_of(primary);
             tracing::warn!(
                 "Primary {primary} is gone or restarted without keys: this node, its former replica, now owns its slots"
             );

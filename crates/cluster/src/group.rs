@@ -149,9 +149,9 @@ fn published(engine: &Arc<Engine>) -> Published {
     })
 }
 
-fn plane_error(error: ProposeError) -> PlaneError {
+fn plane_error(error: ProposeError, handle: &ClusterHandle) -> PlaneError {
     match error {
-        ProposeError::Rejected(why) => PlaneError::Rejected(why),
+        ProposeError::Rejected(why) => PlaneError::rejected(why, &handle.view().get().state),
         ProposeError::Busy => PlaneError::Unavailable(error.to_string()),
         ProposeError::OnlyCopies => PlaneError::Failed(error.to_string()),
         ProposeError::Unknown => PlaneError::Unknown(error.to_string()),
@@ -279,12 +279,22 @@ impl ControlPlane for RaftControlPlane {
 impl ClusterControl for RaftControlPlane {
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
         let handle = Arc::clone(&self.handle);
-        Box::pin(async move { handle.propose(entry).await.map_err(plane_error) })
+        Box::pin(async move {
+            handle
+                .propose(entry)
+                .await
+                .map_err(|error| plane_error(error, &handle))
+        })
     }
 
     fn recover(&self) -> Pending<Applied> {
         let handle = Arc::clone(&self.handle);
-        Box::pin(async move { handle.recover().await.map_err(plane_error) })
+        Box::pin(async move {
+            handle
+                .recover()
+                .await
+                .map_err(|error| plane_error(error, &handle))
+        })
     }
 
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()> {

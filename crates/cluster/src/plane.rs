@@ -8,7 +8,9 @@ use std::net::IpAddr;
 use std::pin::Pin;
 
 use holdfast_cluster_state::election::DataPlaneReport;
-use holdfast_cluster_state::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, Rejected};
+use holdfast_cluster_state::state::{
+    Applied, ClusterEntry, ClusterState, Endpoint, FailoverProfile, Rejected,
+};
 use holdfast_cluster_state::{NodeId, Seeds};
 use holdfast_engine::routing::ControlPlane;
 
@@ -18,9 +20,9 @@ pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>
 /// The reason why a cluster change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlaneError {
-    /// The cluster rejected the change.
-    #[error("ERR {0}")]
-    Rejected(#[from] Rejected),
+    /// The cluster rejected the change. The text has the names of nodes in place of their IDs.
+    #[error("ERR {1}")]
+    Rejected(Rejected, String),
     /// The change was not committed and had no effect.
     #[error("CLUSTERDOWN {0}")]
     Unavailable(String),
@@ -33,6 +35,19 @@ pub enum PlaneError {
     /// Any other failure, with a message for the operator.
     #[error("ERR {0}")]
     Failed(String),
+}
+
+impl PlaneError {
+    /// Creates the error for a rejected change, with the names that the nodes have in `state`.
+    pub(crate) fn rejected(why: Rejected, state: &ClusterState) -> Self {
+        let mut text = why.to_string();
+        for id in state.nodes.keys() {
+            if text.contains(id.as_str()) {
+                text = text.replace(id.as_str(), &state.name_of(*id));
+            }
+        }
+        Self::Rejected(why, text)
+    }
 }
 
 /// The status of a peer as observed by this node.

@@ -87,7 +87,7 @@ pub async fn request(
             .propose(StepAction::Intend(intent).entry(revision, rand::random()))
             .await
         {
-            Err(PlaneError::Rejected(Rejected::StateChanged)) => {}
+            Err(PlaneError::Rejected(Rejected::StateChanged, _)) => {}
             result => return result.map(|_| plan),
         }
     }

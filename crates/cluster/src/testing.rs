@@ -98,7 +98,9 @@ impl InMemoryControlPlane {
         let members = self.group.0.lock();
         let view = self.view.get();
         let mut state = (*view.state).clone();
-        let applied = state.apply(state.index + 1, entry)?;
+        let applied = state
+            .apply(state.index + 1, entry)
+            .map_err(|why| PlaneError::rejected(why, &view.state))?;
         if !members.is_empty() {
             let state = Arc::new(state);
             for (node, (cell, owner)) in &*members {

@@ -106,7 +106,10 @@ impl AdminBackend for Server {
         } else {
             let time = Duration::from_millis(ISOLATED_FAILOVER_TIMES * plane.failover_ms());
             let node = self.forwarding.get()?.unreachable_primary(time)?;
-            return Some(format!("This node cannot reach the primary {node}."));
+            return Some(format!(
+                "This node cannot reach the primary {}.",
+                view.state.name_of(node)
+            ));
         };
         Some(reason.to_owned())
     }

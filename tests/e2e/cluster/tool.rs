@@ -340,3 +340,11 @@ fn the_status_reports_an_unfinished_upgrade() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn a_rejected_change_names_the_node() -> Result<()> {
+    let nodes = named_shard()?;
+    nodes[1].ok("CLUSTER REPLICATE gamma")?;
+    assert_fails(nodes.ask(0, "CLUSTER FORGET gamma"), "Node gamma has replicas");
+    Ok(())
+}

@@ -508,7 +508,7 @@ impl<'a> ExportAttempt<'a> {
                 (Some(MigrationPhase::Cancelled(_)), _) => return Err(SendError::Stopped.into()),
                 (
                     Some(MigrationPhase::Running) | None,
-                    PlaneError::Rejected(_) | PlaneError::Unavailable(_) | PlaneError::TryAgain(_),
+                    PlaneError::Rejected(..) | PlaneError::Unavailable(_) | PlaneError::TryAgain(_),
                 ) => {
                     return Err(failed(&error));
                 }

@@ -138,7 +138,7 @@ impl SearchNode {
         }
         match plane.propose(based_on.definitions_entry(changes)).await {
             Ok(_) => Ok(true),
-            Err(PlaneError::Rejected(Rejected::DefinitionsChanged)) => Ok(false),
+            Err(PlaneError::Rejected(Rejected::DefinitionsChanged, _)) => Ok(false),
             Err(error) => Err(ServerError::new(error)),
         }
     }

@@ -54,7 +54,7 @@ pub fn run(replication: &Arc<Replication>) {
         if matches!(broken, LinkError::Stopped) {
             continue;
         }
-        log_disconnect(&link, reached, &broken);
+        log_disconnect(replication, &link, reached, &broken);
         link.note_failure(broken.to_string());
         let failure = if reached == LinkState::Transfer || broken.invalidates_history() {
             follower.broken_syncs.fetch_add(1, Ordering::Relaxed);
@@ -77,7 +77,7 @@ pub(super) fn must_wait(replication: &Replication) -> bool {
 
 /// Logs why a connection ended. The messages begin with the same text as in Redis, because monitoring alerts search for
 /// that text.
-fn log_disconnect(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
+fn log_disconnect(replication: &Replication, link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
     let line = match (reached, broken) {
         (LinkState::Connecting | LinkState::Handshake, LinkError::Io(error)) => {
             format!("Error condition on socket for SYNC: {error}")
@@ -97,7 +97,11 @@ fn log_disconnect(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
         (LinkState::Connected, LinkError::Io(error)) => format!("Connection with master lost. {error}"),
         (_, broken) => broken.to_string(),
     };
-    tracing::warn!(primary = %format_args!("{}:{}", link.host, link.port), reached = reached.name(), "{line}");
+    let primary = match replication.engine.routing.get().zip(link.node) {
+        Some((routing, node)) => routing.view().state.name_of(node),
+        None => format!("{}:{}", link.host, link.port),
+    };
+    tracing::warn!(%primary, reached = reached.name(), "{line}");
     if reached == LinkState::Connected && !broken.invalidates_history() {
         tracing::info!("Caching the disconnected master state.");
     }

@@ -196,7 +196,7 @@ async fn propose_derived(
         }
         let outcome = cluster.plane().propose(entry).await.map(drop);
         follow(server).await;
-        if outcome != Err(Rejected::StateChanged.into()) {
+        if !matches!(outcome, Err(PlaneError::Rejected(Rejected::StateChanged, _))) {
             return outcome;
         }
     }

@@ -345,8 +345,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         }
         match agree(&cluster, ClusterEntry::NodeLeave { node }).await {
             // `UnknownNode` counts as success, because a concurrent CLUSTER FORGET may have removed the node first.
-            Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_))) => Ok("OK".to_owned()),
-            Err(PlaneError::Rejected(Rejected::HasSlots(node))) => Err(PlaneError::Failed(format!(
+            Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_), _)) => Ok("OK".to_owned()),
+            Err(PlaneError::Rejected(Rejected::HasSlots(node), _)) => Err(PlaneError::Failed(format!(
                 "Node {} owns slots: move them away first",
                 cluster.view().state.name_of(node)
             ))),
@@ -520,7 +520,7 @@ fn takeover(ask: &ClusterCall<'_, '_>) -> ClusterReply {
             };
             match agree(&cluster, entry).await {
                 // The new leader has replaced the lost primary at the same moment, perhaps with this node.
-                Err(PlaneError::Rejected(Rejected::StaleEpoch { .. })) => {}
+                Err(PlaneError::Rejected(Rejected::StaleEpoch { .. }, _)) => {}
                 result => return result,
             }
         }

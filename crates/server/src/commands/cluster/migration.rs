@@ -294,7 +294,7 @@ async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize
         };
         match cluster.plane().propose(cancel).await {
             Ok(_) => count += 1,
-            Err(PlaneError::Rejected(_)) => {} // the migration has just finished
+            Err(PlaneError::Rejected(..)) => {} // the migration has just finished
             Err(error) => return Err(error),
         }
     }
