@@ -166,7 +166,7 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 /// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership and vote to other
 /// nodes. Blocks until all are transferred or `time` has passed. First waits up to `patience` for a replica that is
 /// rebuilding search indexes, or that still needs the only copy of the data. If no node can take over, the cluster
-/// replaces this node after it exits.
+/// replaces this node after it exits. Returns early if the shutdown is aborted.
 ///
 /// Returns `true` if a replica took over. That replica then has all the data.
 pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duration) -> bool {
@@ -181,7 +181,7 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
         tracing::warn!(
             "This node has the only copy of its data. Waiting up to shutdown-timeout for a replica to sync"
         );
-        while awaits_second_copy(cluster) && begin.elapsed() < patience {
+        while awaits_second_copy(cluster) && begin.elapsed() < patience && !is_aborted(cluster) {
             std::thread::sleep(REQUEST_INTERVAL);
         }
         until = Instant::now() + time;
@@ -204,7 +204,8 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
     if !is_replaced && manual_failover.has_deferred.load(Ordering::Relaxed) {
         tracing::info!("Waiting for a replica to rebuild its search indexes before shutting down");
     }
-    while !is_replaced && manual_failover.has_deferred.swap(false, Ordering::Relaxed) {
+    while !is_replaced && manual_failover.has_deferred.swap(false, Ordering::Relaxed) && !is_aborted(cluster)
+    {
         // In the end, a replica without indexes is better than an automatic failover to the same replica.
         let is_urgent = begin.elapsed() >= patience;
         manual_failover.is_urgent.store(is_urgent, Ordering::Relaxed);
@@ -215,17 +216,26 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
     spread::announce(cluster);
     let has_other_voters = || cluster.view().state.voters().any(|voter| voter.id != view.me);
     let leads = || has_other_voters() && cluster.plane().group().role == "leader";
-    while (leads() || spread::awaits_replacement(cluster)) && Instant::now() < until {
+    while (leads() || spread::awaits_replacement(cluster)) && Instant::now() < until && !is_aborted(cluster) {
         cluster.plane().step_down();
         std::thread::sleep(REQUEST_INTERVAL);
     }
-    if !is_replaced && view.is_primary() && node_group.is_some() && has_no_files(cluster) {
+    if !is_replaced
+        && view.is_primary()
+        && node_group.is_some()
+        && has_no_files(cluster)
+        && !is_aborted(cluster)
+    {
         tracing::warn!(
             "No replica took over, and this node has no append-only file and no save points: writes that no replica has \
              are lost"
         );
     }
     is_replaced
+}
+
+fn is_aborted(cluster: &Cluster) -> bool {
+    cluster.engine.shutdown_elapsed().is_none()
 }
 
 fn has_no_files(cluster: &Cluster) -> bool {
@@ -272,7 +282,7 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         };
         let has_begun = running.is_some();
         drop(running);
-        if !has_begun && Instant::now() >= start_by {
+        if !has_begun && (Instant::now() >= start_by || is_aborted(cluster)) {
             return false;
         }
         if !has_begun {

@@ -3,7 +3,7 @@
 //! ```text
 //!   SHUTDOWN, SIGTERM, SIGINT -> wait for replicas (shutdown-timeout; writes paused) -> save -> exit
 //!              |                     SHUTDOWN ABORT -> the server keeps running
-//!              +-> in a cluster, a replica takes over first
+//!              +-> in a cluster, a replica takes over first; SHUTDOWN ABORT also ends that wait
 //! ```
 //!
 //! Only one shutdown runs at a time. If a client sends SHUTDOWN during a shutdown, it gets the result of the running
@@ -56,7 +56,7 @@ enum ShutdownStage {
     /// No shutdown is in progress.
     #[default]
     None,
-    /// Waiting for replicas until this deadline.
+    /// Waiting for replicas to take over or to catch up, until this deadline.
     Waiting(Instant),
     /// Saving the data, or about to exit.
     Saving,
@@ -122,6 +122,18 @@ impl Shutdown {
 }
 
 impl ShutdownState {
+    /// Starts a wait that SHUTDOWN ABORT can end, and returns its number.
+    fn begin_wait(&mut self, until: Instant) -> u64 {
+        self.stage = ShutdownStage::Waiting(until);
+        self.waits += 1;
+        self.waits
+    }
+
+    /// Returns `true` if the wait with this number was aborted, even if a new shutdown has started since.
+    fn is_aborted(&self, wait: u64) -> bool {
+        !matches!(self.stage, ShutdownStage::Waiting(_)) || self.waits != wait
+    }
+
     fn stop(&mut self, server: &Server) -> &Arc<WriteStop> {
         self.stop
             .get_or_insert_with(|| Arc::new(WriteStop::new(&server.engine, StopCause::Shutdown)))
@@ -155,7 +167,13 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     let stops_busy_script = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let must_have_no_slots = options.safe && !options.force;
     let may_hand_over = options.failover || !(options.now || must_have_no_slots && serves_slots(server));
-    let is_replaced = may_hand_over && !stops_busy_script && hand_over(server, options);
+    let handed_over = match may_hand_over && !stops_busy_script {
+        true => hand_over(server, options),
+        false => Some(false),
+    };
+    let Some(is_replaced) = handed_over else {
+        return false;
+    };
     if must_have_no_slots && serves_slots(server) {
         tracing::warn!("This node is a primary with slots, so a safe shutdown is not possible. Can't exit.");
         server.shutdown.give_up(server);
@@ -175,10 +193,11 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     false
 }
 
-/// Hands this node's slots and Raft leadership over to other nodes. Returns `true` if a replica took over.
-fn hand_over(server: &Server, options: ShutdownOptions) -> bool {
+/// Hands this node's slots and Raft leadership over to other nodes. Returns whether a replica took over, or `None`
+/// after SHUTDOWN ABORT.
+fn hand_over(server: &Server, options: ShutdownOptions) -> Option<bool> {
     let Some(cluster) = server.cluster.get() else {
-        return false;
+        return Some(false);
     };
     let failover_time = cluster.routing.failover_time(&server.engine.config);
     let time = if options.failover {
@@ -186,7 +205,15 @@ fn hand_over(server: &Server, options: ShutdownOptions) -> bool {
     } else {
         timeout(server).min(failover_time)
     };
-    failover::before_shutdown(cluster, time, timeout(server))
+    let until = Instant::now() + timeout(server).max(time);
+    let wait = server.shutdown.state.lock().begin_wait(until);
+    let is_replaced = failover::before_shutdown(cluster, time, timeout(server));
+    let mut state = server.shutdown.state.lock();
+    if state.is_aborted(wait) {
+        return None;
+    }
+    state.stage = ShutdownStage::Saving;
+    Some(is_replaced)
 }
 
 /// Refuses new transactions over nodes, and gives the running ones time to end. One that is still open is saved, and keeps
@@ -230,10 +257,8 @@ fn wait_for_replicas(server: &Server) -> bool {
     tracing::info!("Waiting for replicas before shutting down.");
     let (wait, stop) = {
         let mut state = shutdown.state.lock();
-        state.stage = ShutdownStage::Waiting(until);
-        state.waits += 1;
         state.stop(server).pause();
-        (state.waits, Arc::clone(state.stop(server)))
+        (state.begin_wait(until), Arc::clone(state.stop(server)))
     };
     // A script may never end.
     let is_over = || shutdown.time_left().is_none_or(|left| left.is_zero());
@@ -244,9 +269,7 @@ fn wait_for_replicas(server: &Server) -> bool {
     let mut progress = Subscription::new(&server.replication.primary.progress);
     loop {
         let mut state = shutdown.state.lock();
-        // Stop if this shutdown was aborted. Compare the `waits` counter too, because a new shutdown may have started
-        // since the abort.
-        if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
+        if state.is_aborted(wait) {
             return false;
         }
         let behind = primary::behind(&server.replication, end);

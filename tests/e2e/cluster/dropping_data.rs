@@ -270,3 +270,23 @@ fn an_idle_primary_does_not_count_a_dead_replica() -> Result<()> {
     assert_eq!(nodes.cluster_info(SOURCE, "cluster_in_sync_replicas")?, "0");
     Ok(())
 }
+
+#[test]
+fn a_shutdown_that_waits_for_a_second_copy_can_be_aborted() -> Result<()> {
+    let nodes = Cluster::one_owner(2, &[("save", ""), ("shutdown-timeout", "1000")])?;
+    set(&nodes, "k", "v")?;
+    nodes[0].ok("ACL SETUSER default -psync")?;
+    nodes.replicate(1, 0)?;
+    wait_until("the primary knows its replica", || {
+        Ok(nodes.ask(0, "CLUSTER NODES")?.contains("slave"))
+    })?;
+    let mut client = nodes[0].connect()?;
+    client.send(&["SHUTDOWN"])?;
+    wait_until("the shutdown waits", || {
+        Ok(nodes[0].log().contains("has the only copy"))
+    })?;
+    nodes[0].ok("SHUTDOWN ABORT")?;
+    nodes[0].ok("ACL SETUSER default +psync")?;
+    wait_for_info(&nodes[0], "cluster_in_sync_replicas:1")?;
+    nodes[0].ok("SET k w")
+}
