@@ -75,6 +75,11 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("cluster-convert", 0, |cron, _| {
         cron.in_cluster(convert::reconcile)
     }),
+    ("cluster-in-doubt", 0, |cron, _| {
+        if let Some(cluster) = cron.server.cluster.get() {
+            cron.in_doubt = crate::in_doubt::log(cluster, cron.in_doubt);
+        }
+    }),
     ("cluster-wide", 0, |cron, _| {
         cron.in_cluster(cluster_wide::announce)
     }),
@@ -96,6 +101,8 @@ struct Cron {
     last_rates: Option<(Instant, Counters)>,
     last_repl_out: u64,
     last_repl_in: u64,
+    /// Number of transactions in doubt at the last check.
+    in_doubt: usize,
 }
 
 impl Cron {
@@ -111,6 +118,7 @@ impl Cron {
             last_rates: None,
             last_repl_out: 0,
             last_repl_in: 0,
+            in_doubt: 0,
         }
     }
 

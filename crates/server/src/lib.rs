@@ -11,6 +11,7 @@ mod commands;
 mod cron;
 mod extensions;
 mod help;
+mod in_doubt;
 pub mod info;
 mod net;
 mod panic_report;

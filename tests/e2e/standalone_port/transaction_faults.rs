@@ -143,6 +143,9 @@ fn a_transaction_in_doubt_survives_restarts_and_can_be_decided() -> Result<()> {
         &mut own_port(&cluster, 2)?,
         &[("CLUSTER WAITS", r#"*1 *2 "a""#), ("SET {a}other 1", "+OK")],
     )?;
+    wait_until("the participant logs the doubt", || {
+        Ok(cluster[2].log().contains("Transactions in doubt: 1."))
+    })?;
     // The record survives in the AOF's commands, and in both kinds of base.
     for preamble in [None, Some("yes"), Some("no")] {
         if let Some(preamble) = preamble {

@@ -128,12 +128,7 @@ fn decide(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             Record::Decided { .. } | Record::Closed(_) => None,
         });
     let id = id.ok_or_else(|| error("No prepared transaction has this id. See CLUSTER TRANSACTIONS"))?;
-    let coordinator = ask
-        .view
-        .state
-        .node_groups
-        .get(&NodeGroupId::from_bytes(id.coordinator.0));
-    if coordinator.is_some_and(|group| !ask.cluster.plane().peer(group.primary).failed) {
+    if !crate::in_doubt::is_coordinator_down(ask.cluster, id) {
         return Err(error(
             "The primary of the coordinating shard has not failed. It will decide the transaction",
         ));
