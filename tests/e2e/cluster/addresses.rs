@@ -1,12 +1,14 @@
 //! Tests the addresses of nodes. Above all, a stranger that has taken one over must get nothing.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use holdfast_tests::ask;
+use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Formation, Setup};
-use holdfast_tests::ports::free_port;
+use holdfast_tests::ports::{free_cluster_ports, free_port};
 use holdfast_tests::replication::wait_for_link;
 use holdfast_tests::server::{Binary, Options, Role, Server};
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
@@ -149,4 +151,42 @@ fn a_promotion_does_not_log_in_at_a_stranger() -> Result<()> {
     let stranger = Stranger::replace(&mut nodes, 1)?;
     tool.stdin.take().context("no input")?.write_all(b"y\n")?;
     stranger.expect_no_visit(tool, "does not answer any more")
+}
+
+#[test]
+#[ignore = "needs IPv6"]
+fn a_cluster_on_ipv6_forms_forwards_migrates_and_fails_over() -> Result<()> {
+    let ports = (0..4)
+        .map(|_| Ok((free_cluster_ports()?.0, free_port()?)))
+        .collect::<Result<Vec<_>>>()?;
+    let start = |(port, standalone_port): &(u16, u16)| {
+        let options = Options::new()
+            .bind(Ipv6Addr::LOCALHOST.into())
+            .port(*port)
+            .directive("standalone-port", &standalone_port.to_string())
+            .directive("repl-diskless-sync-delay", "0")
+            .directive("cluster-enabled", "yes")
+            .directive("cluster-seeds", &format!("[::1]:{}", ports[0].0))
+            .directive("cluster-initial-primaries", "2")
+            .directive("cluster-replicas-per-primary", "1");
+        Server::start(Role::Subject, &options)
+    };
+    let nodes = ports.iter().map(start).collect::<Result<Vec<_>>>()?;
+    let run = |arguments: &str| {
+        let output = start_tool(arguments, nodes[0].address())?.wait_with_output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    };
+    run("cluster status --wait 60")?;
+    let client = &mut Client::connect_within((Ipv6Addr::LOCALHOST, ports[0].1).into(), WAIT_TIMEOUT)?;
+    assert_eq!(client.text(&["MSET", "a", "1", "b", "2"])?, "OK");
+    run(&format!("cluster failover {} --yes", nodes[0].address()))?;
+    let moved = ask::text(&mut nodes[0].connect()?, "GET a")?;
+    ensure!(moved.contains("MOVED 15495 ::1:"), "{moved}");
+    run("cluster shape --shards 1 --replicas 1 --yes")?;
+    assert_eq!(
+        [client.text(&["GET", "a"])?, client.text(&["GET", "b"])?],
+        ["1", "2"]
+    );
+    Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
 use holdfast_tests::cluster::{Cluster, Node, run_redis_cli, slot_of};
 use holdfast_tests::reply::Reply;
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_for, wait_until};
 
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
@@ -289,4 +289,35 @@ fn a_shutdown_that_waits_for_a_second_copy_can_be_aborted() -> Result<()> {
     nodes[0].ok("ACL SETUSER default +psync")?;
     wait_for_info(&nodes[0], "cluster_in_sync_replicas:1")?;
     nodes[0].ok("SET k w")
+}
+
+#[test]
+fn a_node_that_restarts_with_an_old_view_keeps_the_keys_of_a_regained_slot() -> Result<()> {
+    let mut nodes = Cluster::one_owner(3, &[("appendonly", "yes"), ("cluster-node-timeout", "3000")])?;
+    wait_for_info(&nodes[TARGET], "cluster_raft_voters:3")?;
+    set(&nodes, "k", "v")?;
+    let (slot, file) = (slot_of(b"k"), nodes.data_dir(SOURCE).join("nodes.conf"));
+    // With the first file, the node sees the slot leave while it catches up. In the second, the slot has left.
+    let mut old_files = Vec::new();
+    for (from, to) in [(SOURCE, TARGET), (TARGET, SOURCE)] {
+        nodes.stop(SOURCE)?;
+        old_files.push(std::fs::read(&file)?);
+        nodes.resume(SOURCE)?;
+        let name = nodes.migrate(from, to, slot, slot)?;
+        assert_eq!(nodes.wait_for_migration(from, &name)?, "success");
+        nodes.wait_until_empty(from)?;
+    }
+    for old_file in old_files {
+        nodes.kill(SOURCE);
+        std::fs::write(&file, old_file)?;
+        (1..3).try_for_each(|node| nodes.stop(node))?;
+        nodes.restart_node(SOURCE)?;
+        wait_for_info(&nodes[SOURCE], "voters are unreachable")?;
+        (1..3).try_for_each(|node| nodes.resume(node))?;
+        let reply = wait_for("the node serves the slot", || {
+            Ok(Some(nodes[SOURCE].call(&["GET", "k"])?).filter(|reply| !reply.is_error()))
+        })?;
+        assert_eq!(reply.text(), Some("v"));
+    }
+    Ok(())
 }
