@@ -19,7 +19,7 @@ use super::failover::{self, FailoverRequest, ManualFailover};
 use super::round_pace::RoundPace;
 use super::search::SearchNode;
 use super::{
-    Cluster, ViewOwner, convert, dial, form, group, history, in_sync, react, requests, service, shape,
+    Cluster, ViewOwner, convert, dial, events, form, group, history, in_sync, react, requests, service, shape,
 };
 use crate::plane::ClusterControl;
 
@@ -92,6 +92,7 @@ pub fn start(
     cluster.calls.connect(calls);
     *cluster.conversion.lock() = conversion.map(Arc::new);
     react::set_limits(&cluster);
+    events::observe(&cluster);
     form::warn(&cluster);
     owner
         .spawn(&cluster, reconciler(&cluster))
