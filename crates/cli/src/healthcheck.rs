@@ -3,9 +3,8 @@
 //! Every reply except LOADING counts as healthy. A server that refuses writes because its disk is full must not be
 //! restarted, because its memory may hold the only copy of acknowledged writes.
 //!
-//! A node whose cluster is down answers PING, so the check also reads CLUSTER INFO if that needs no login.
-//!
-//! Must not know: passwords.
+//! A node whose cluster is down answers PING, so the check also reads CLUSTER INFO. If the server asks for a password,
+//! the check takes it from the environment, as the other tools do.
 
 mod tls;
 
@@ -13,6 +12,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Parser;
+use holdfast_backup::RestoreConnection;
 use holdfast_base_net::client::{ClientError, ClientLimits, ConnectOptions, RespClient};
 use holdfast_base_threads::control;
 use holdfast_resp::RespValue;
@@ -26,26 +26,32 @@ const LIMITS: ClientLimits = ClientLimits {
     max_reply_bytes: 16 << 10,
 };
 
-/// Runs the check. Returns `false` if the server is loading its data, if its cluster is down, or if the reply is not RESP.
+const NO_PASSWORD: &str = "-NOAUTH The server answers. To check that it serves clients, run this check on its machine, \
+    with its password in REDISCLI_AUTH";
+const WRONG_PASSWORD: &str = "-WRONGPASS The server refuses the password in REDISCLI_AUTH, HOLDFAST_PASSWORD_FILE or \
+    HOLDFAST_PASSWORD. Correct it, or use --live";
+
+/// Runs the check. Returns `false` if the server is loading its data, if its cluster is down, if it refuses the password,
+/// or if the reply is not RESP.
 ///
 /// # Errors
 /// Returns a descriptive error if the server is unreachable or does not reply in time.
 pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
-    let timeout = Duration::from_millis(options.timeout_ms);
     let line = match read_health_file(options) {
-        None => ask_within(options, options.live, timeout)?,
+        None => ask_within(options, options)?,
         Some(text) if text.is_empty() => "-LOADING The server is starting".to_owned(),
         Some(text) => {
             let target = Healthcheck::try_parse_from(["healthcheck"].into_iter().chain(text.lines()));
             ask_within(
                 &target.map_err(|error| format!("HOLDFAST_HEALTH_FILE: {error}"))?,
-                options.live,
-                timeout,
+                options,
             )?
         }
     };
     writeln!(out, "{line}").map_err(|e| e.to_string())?;
-    let is_unready = line.starts_with("-LOADING") || line.starts_with("-CLUSTERDOWN");
+    let is_unready = ["-LOADING", "-CLUSTERDOWN", "-WRONGPASS"]
+        .iter()
+        .any(|code| line.starts_with(code));
     Ok(line == "+PONG" || line.starts_with('-') && (options.live || !is_unready))
 }
 
@@ -58,8 +64,9 @@ fn read_health_file(options: &Healthcheck) -> Option<String> {
     std::fs::read_to_string(std::env::var_os("HOLDFAST_HEALTH_FILE")?).ok()
 }
 
-/// Sends PING and waits for the reply. `timeout` also covers the DNS lookup and the handshake.
-fn ask_within(target: &Healthcheck, live: bool, timeout: Duration) -> Result<String, String> {
+/// Sends PING to `target` and waits for the reply. The timeout of `options` also covers the DNS lookup and the handshake.
+fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, String> {
+    let timeout = Duration::from_millis(options.timeout_ms);
     let (host, port) = tcp_address(target);
     let name = match &target.socket {
         Some(path) => path.display().to_string(),
@@ -67,7 +74,7 @@ fn ask_within(target: &Healthcheck, live: bool, timeout: Duration) -> Result<Str
     };
     control::start().map_err(ToString::to_string)?;
     let reply = control::block_on(async {
-        let reply = tokio::time::timeout(timeout, ping(target, live)).await;
+        let reply = tokio::time::timeout(timeout, ping(target, options)).await;
         reply.map_err(|_| ClientError::Timeout)?
     });
     match reply {
@@ -88,7 +95,7 @@ fn tcp_address(target: &Healthcheck) -> (&str, u16) {
     )
 }
 
-async fn ping(target: &Healthcheck, live: bool) -> Result<Vec<u8>, ClientError> {
+async fn ping(target: &Healthcheck, options: &Healthcheck) -> Result<Vec<u8>, ClientError> {
     let mut client = match &target.socket {
         Some(path) => RespClient::over_unix(UnixStream::connect(path).await?, LIMITS),
         None => {
@@ -107,14 +114,36 @@ async fn ping(target: &Healthcheck, live: bool) -> Result<Vec<u8>, ClientError> 
         }
     };
     client.queue(&[b"PING"]);
-    let line = client.line().await?;
-    if !live
-        && line.starts_with(b"+PONG")
+    let mut line = client.line().await?;
+    if options.live {
+        return Ok(line);
+    }
+    if line.starts_with(b"-NOAUTH") {
+        line = ping_with_login(&mut client, options).await?;
+    }
+    if line.starts_with(b"+PONG")
         && let Some(reason) = cluster_outage(&mut client).await
     {
         return Ok(format!("-CLUSTERDOWN Clients are not being served: {reason}").into_bytes());
     }
     Ok(line)
+}
+
+async fn ping_with_login(client: &mut RespClient, options: &Healthcheck) -> Result<Vec<u8>, ClientError> {
+    let is_local = tcp_address(options).0 == "127.0.0.1";
+    let password = RestoreConnection::password_from_environment(is_local)
+        .map_err(|error| io::Error::other(error.to_string()))?;
+    let password = password.trim_end_matches(['\r', '\n']);
+    // The check does not verify certificates, so another host could be an impostor.
+    if password.is_empty() || options.tls && !is_local {
+        return Ok(NO_PASSWORD.into());
+    }
+    client.queue(&[b"AUTH", password.as_bytes()]);
+    if !client.line().await?.starts_with(b"+OK") {
+        return Ok(WRONG_PASSWORD.into());
+    }
+    client.queue(&[b"PING"]);
+    client.line().await
 }
 
 /// Returns the reason why the server's cluster is down. A cluster without slots does not count, because scripts wait for

@@ -1,6 +1,6 @@
 //! Connects to the nodes of the target, with TLS and a login if requested.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -107,24 +107,27 @@ impl RestoreConnection {
     }
 
     fn password(&self) -> Result<String> {
-        if let Some(password) = &self.pass {
-            return Ok(password.clone());
+        match (&self.pass, &self.password_file) {
+            (Some(password), _) => Ok(password.clone()),
+            (None, Some(file)) => read_password(file),
+            (None, None) => {
+                Self::password_from_environment(self.host == "127.0.0.1" && self.user == "default")
+            }
         }
-        let read = |file: &PathBuf| {
-            std::fs::read_to_string(file).map_err(|error| failed(error).about(file.display()))
-        };
+    }
+
+    /// Returns the password that the environment gives a tool, or an empty string. The local server's password counts
+    /// only if `is_local`, because it must not be sent to another cluster.
+    ///
+    /// # Errors
+    /// Fails if the password's file is unreadable.
+    pub fn password_from_environment(is_local: bool) -> Result<String> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        // The local server's password must not be sent to another cluster.
-        let local = |name| variable(name).filter(|_| self.host == "127.0.0.1" && self.user == "default");
-        match (
-            &self.password_file,
-            variable("REDISCLI_AUTH"),
-            local("HOLDFAST_PASSWORD_FILE"),
-        ) {
-            (Some(file), _, _) => read(file),
-            (None, Some(password), _) => Ok(password),
-            (None, None, Some(file)) => read(&file.into()),
-            (None, None, None) => Ok(local("HOLDFAST_PASSWORD").unwrap_or_default()),
+        let local = |name| variable(name).filter(|_| is_local);
+        match (variable("REDISCLI_AUTH"), local("HOLDFAST_PASSWORD_FILE")) {
+            (Some(password), _) => Ok(password),
+            (None, Some(file)) => read_password(Path::new(&file)),
+            (None, None) => Ok(local("HOLDFAST_PASSWORD").unwrap_or_default()),
         }
     }
 
@@ -167,4 +170,8 @@ impl RestoreConnection {
             .client
             .ok_or_else(|| failed("--cacert has no certificates"))
     }
+}
+
+fn read_password(file: &Path) -> Result<String> {
+    std::fs::read_to_string(file).map_err(|error| failed(error).about(file.display()))
 }

@@ -1,4 +1,4 @@
-//! TLS for the health check. The server's certificate is not verified, because the check sends no secret.
+//! TLS for the health check. The server's certificate is not verified, because the check sends no secret to another host.
 
 use std::io;
 use std::sync::Arc;
