@@ -17,6 +17,7 @@ mod pubsub;
 mod redis_cli_fix;
 mod reshard;
 mod rights;
+mod rollout;
 mod shape;
 mod single_node;
 mod slow_nodes;

@@ -63,7 +63,7 @@ pub struct TlsConfigs {
     /// Configuration for the admin port (`admin-tls`). It never asks for a client certificate, because health probes
     /// have none.
     pub admin: Option<Arc<ServerConfig>>,
-    /// Configuration for outgoing connections (`tls-replication`, `tls-cluster`).
+    /// Configuration for outgoing connections, or `None` if TLS is off or no CA is configured.
     pub client: Option<Arc<ClientConfig>>,
     /// Configurations for the cluster bus. The bus always requires a certificate, regardless of `tls-auth-clients`.
     pub bus: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
@@ -207,7 +207,7 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
         config.tls_session_caching().then_some(cached_sessions),
     ));
     let admin = config.admin_tls().then(|| incoming(Arc::new(NoClientAuth), None));
-    if !outgoing {
+    if verifier.is_empty() {
         return Ok(TlsConfigs {
             server,
             admin,

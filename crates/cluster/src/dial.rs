@@ -43,8 +43,8 @@ pub(crate) async fn connect(
 ) -> Result<RespClient, ClientError> {
     let (engine, began) = (&cluster.engine, Instant::now());
     // Connect first. Otherwise the node could die after its answer, and a stranger could accept the connection.
-    let client =
-        RespClient::connect_to_node(&engine.config, &engine.tls, (host, port), timeout, limits).await?;
+    let tls = endpoint::needs_tls(engine, (host, port)).then_some(&engine.tls);
+    let client = RespClient::connect_to_node(&engine.config, tls, (host, port), timeout, limits).await?;
     let answer = cluster.calls.call(node, &PortsRequest, timeout).await;
     let view = cluster.view();
     let was_asked_at_host = view

@@ -198,8 +198,9 @@ pub(crate) fn security(engine: &Arc<Engine>) -> Result<Security, String> {
             engine,
         )))));
     }
-    let tls = AnonymousTls::new().map_err(|error| format!("The cluster bus: {error}"))?;
-    Ok(Security::new(Arc::new(tls)))
+    let anonymous = AnonymousTls::new().map_err(|error| format!("The cluster bus: {error}"))?;
+    let engine = Arc::downgrade(engine);
+    Ok(Security::new(Arc::new(OfferedCertificates { anonymous, engine })))
 }
 
 /// Encrypts the Raft log with the keys of the server's other files.
@@ -230,6 +231,34 @@ impl runtime::BusTls for CurrentCertificates {
 
     fn explain(&self, error: &io::Error) -> String {
         tls::explain(error)
+    }
+}
+
+/// The TLS of a bus without `tls-cluster`. It verifies no peer, but presents the server's certificates if there are any,
+/// so that the nodes can turn `tls-cluster` on one at a time (ADR 0091).
+struct OfferedCertificates {
+    anonymous: AnonymousTls,
+    engine: Weak<Engine>,
+}
+
+impl runtime::BusTls for OfferedCertificates {
+    fn configs(&self) -> io::Result<(Arc<ServerConfig>, Arc<ClientConfig>)> {
+        let (mut server, mut client) = self.anonymous.configs()?;
+        let own = self.engine.upgrade().map(|engine| engine.tls.current());
+        if let Some((own_server, own_client)) = own.and_then(|own| own.server.zip(own.client)) {
+            Arc::make_mut(&mut server).cert_resolver = Arc::clone(&own_server.cert_resolver);
+            Arc::make_mut(&mut client).client_auth_cert_resolver =
+                Arc::clone(&own_client.client_auth_cert_resolver);
+        }
+        Ok((server, client))
+    }
+
+    fn explain(&self, error: &io::Error) -> String {
+        let error = self.anonymous.explain(error);
+        format!(
+            "{error}. If it has tls-cluster, this node needs tls-port, tls-ca-cert-file and a certificate that \
+             the peer trusts"
+        )
     }
 }
 

@@ -55,23 +55,27 @@ impl RespClient {
         Ok(Self::new(Transport::Tls(Box::new(stream)), limits))
     }
 
-    /// Connects to another node as a replica does: from `bind-source-addr`, and with TLS if `tls-replication` is on.
+    /// Connects to another node as a replica does: from `bind-source-addr`, and with TLS if `tls` is given.
     /// `timeout` is [`ConnectOptions::timeout`].
     ///
     /// # Errors
     /// Returns the step that failed. A TLS error tells the operator which directive to check.
     pub async fn connect_to_node(
         config: &Config,
-        tls: &Tls,
+        tls: Option<&Tls>,
         (host, port): (&str, u16),
         timeout: Duration,
         limits: ClientLimits,
     ) -> Result<Self, ClientError> {
         let tls_error = |text: &str| ClientError::Tls(io::Error::other(text));
-        let missing = || tls_error("tls-replication is on, but no CA certificates are configured");
-        let tls = match config.tls_replication() {
-            true => Some((tls.current().client.ok_or_else(missing)?, host)),
-            false => None,
+        let missing = || {
+            tls_error(
+                "the other node needs TLS. Set tls-port, tls-cert-file, tls-key-file and tls-ca-cert-file",
+            )
+        };
+        let tls = match tls {
+            Some(tls) => Some((tls.current().client.ok_or_else(missing)?, host)),
+            None => None,
         };
         let source = config.bind_source_addr().parse();
         let options = ConnectOptions {

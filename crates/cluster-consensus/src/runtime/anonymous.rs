@@ -61,7 +61,7 @@ impl BusTls for AnonymousTls {
     }
 
     fn explain(&self, error: &io::Error) -> String {
-        format!("{error}. Check that the peer is a Holdfast node with the same tls-cluster setting")
+        format!("{error}. Check that the peer is a Holdfast node")
     }
 }
 

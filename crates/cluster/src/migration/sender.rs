@@ -73,7 +73,7 @@ impl std::fmt::Debug for SlotSender<'_> {
 }
 
 impl<'a> SlotSender<'a> {
-    /// Connects to the migration target with the replication settings. Uses TLS if `tls-replication` is on, and
+    /// Connects to the migration target with the replication settings. Uses TLS if a replica would, and
     /// authenticates with `masteruser` and `masterauth`.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use holdfast_cluster_state::state::{Endpoint, MAX_ADDRESS_BYTES, Node, Placement
 use holdfast_config::{ClusterVoting, Config, EndpointType};
 use holdfast_resp::Reply;
 
+use crate::Engine;
 use crate::client::{Client, flag};
 
 /// How a client is connected. This determines which node addresses are advertised to the client.
@@ -141,6 +142,17 @@ pub fn port(endpoint: &Endpoint, tls: bool) -> u16 {
         (endpoint.port, endpoint.tls_port)
     };
     if first == 0 { second } else { first }
+}
+
+/// Returns `true` if replication or a slot migration to this address must use TLS. Without `tls-replication`, that
+/// applies to a member that has only a TLS port, so that nodes can close their plaintext ports one at a time (ADR 0091).
+pub fn needs_tls(engine: &Engine, (host, port): (&str, u16)) -> bool {
+    let is_tls_only = |node: &Node| {
+        let at = &node.endpoint;
+        at.ip == host && at.tls_port == port && at.port == 0
+    };
+    let view = engine.routing.get().map(|routing| routing.view());
+    engine.config.tls_replication() || view.is_some_and(|view| view.state.nodes.values().any(is_tls_only))
 }
 
 /// Returns the host for MOVED and ASK. An empty host tells the client to use the same host as for its current

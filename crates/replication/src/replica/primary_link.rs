@@ -186,7 +186,8 @@ pub(super) async fn connect(replication: &Replication, link: &PrimaryLink) -> Re
         let cluster = replication.hooks().ok_or(LinkError::Stopped)?;
         return Ok(cluster.connect(node, address, timeout, limits).await?);
     }
-    Ok(RespClient::connect_to_node(&engine.config, &engine.tls, address, timeout, limits).await?)
+    let tls = engine.config.tls_replication().then_some(&engine.tls);
+    Ok(RespClient::connect_to_node(&engine.config, tls, address, timeout, limits).await?)
 }
 
 /// Reads a line of the handshake. A change of `repl-timeout` also applies to a read that is already waiting.
