@@ -8,7 +8,7 @@ use std::cell::Cell;
 use tikv_jemalloc_ctl::thread::{self, ThreadLocal};
 
 use crate::counter::StripedCounter;
-use crate::request;
+use crate::{pages, request};
 
 /// A thread publishes its counters each time it has allocated or freed this many bytes.
 pub const STEP_BYTES: usize = 64 << 10;
@@ -37,21 +37,29 @@ impl Drop for PublishOnDrop {
 pub fn note_traffic(bytes: usize) {
     match UNTIL_STEP.get().checked_sub(bytes) {
         Some(left) => UNTIL_STEP.set(left),
-        None => step(),
+        None => step(bytes),
     }
 }
 
 #[cold]
 #[inline(never)]
-fn step() {
+fn step(bytes: usize) {
     UNTIL_STEP.set(STEP_BYTES);
-    publish();
-    request::make_check_due();
+    add_to_total();
+    request::note_step();
+    pages::note_traffic(STEP_BYTES + bytes);
 }
 
-/// Adds what this thread has allocated and freed so far to [`total`]. A thread does so before it sleeps.
+/// Adds what this thread has allocated and freed so far to [`total`], and returns the room that its requests have claimed. A
+/// thread does so after each batch of requests, and before it sleeps.
 #[inline]
 pub fn publish() {
+    add_to_total();
+    request::release_claim();
+}
+
+#[inline]
+fn add_to_total() {
     let bytes = by_thread();
     let change = bytes - PUBLISHED.replace(bytes);
     if change != 0 {
@@ -85,6 +93,6 @@ fn find_counters() -> Option<[ThreadLocal<u64>; 2]> {
 
 /// Returns the bytes that all threads together have allocated.
 pub fn total() -> u64 {
-    publish();
+    add_to_total();
     TOTAL.sum()
 }

@@ -12,6 +12,7 @@ pub mod allocated;
 pub mod budget;
 mod counter;
 pub mod data;
+pub mod pages;
 pub mod request;
 pub mod reserve;
 pub mod system;

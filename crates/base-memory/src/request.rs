@@ -3,14 +3,42 @@
 //! A request may hold half of what all others have left, so the largest one fails first and some room always remains.
 //! Code that can return an error calls [`check`]. Command handlers need not: the iterators of large collections call
 //! [`checkpoint`], which unwinds to [`refusable`] as long as the handler has changed nothing.
+//!
+//! A check also *claims* room, which other threads then leave alone: what the request has yet to allocate, and half of its size
+//! for copies that cannot be refused. However many large requests run, they therefore leave a third of the room.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
 use crate::budget::MIN_SHARE_BYTES;
 use crate::{allocated, data, reserve};
 
+/// The sum of all threads' [`Claim::bytes`].
+static CLAIMED: AtomicU64 = AtomicU64::new(0);
+
+/// The room that a thread may count on until the end of its batch.
+#[derive(Clone, Copy, Default)]
+struct Claim {
+    /// What the request was about to allocate.
+    announced_bytes: u64,
+    /// The thread's allocated bytes at that time.
+    start: i64,
+    /// The part of `announced_bytes` that is not allocated.
+    unused_bytes: u64,
+    /// The room for copies.
+    margin_bytes: u64,
+}
+
+impl Claim {
+    fn bytes(self) -> u64 {
+        self.unused_bytes + self.margin_bytes
+    }
+}
+
 thread_local! {
+    static CLAIM: Cell<Option<Claim>> = const { Cell::new(None) };
     /// This thread's allocated bytes and bytes of data when the request began.
     static START: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
     /// True if the thread has allocated enough since the last checkpoint to make another one worthwhile.
@@ -42,20 +70,54 @@ fn held_bytes() -> u64 {
     (allocated::by_thread() - allocated - (data::by_thread() - data).max(0)).max(0) as u64
 }
 
-/// Checks that the request may allocate `more` bytes.
+/// Checks that the request may allocate `more` bytes, and claims them. A larger claim replaces a smaller one.
 ///
 /// # Errors
-/// Fails if it would then hold more than [`MIN_SHARE_BYTES`], and more than would remain.
+/// Fails if it would then hold more than [`MIN_SHARE_BYTES`], and either more than would remain or a part of the
+/// [`reserve::cushion`].
 pub fn check(more: usize) -> Result<(), Refused> {
     let held = held_bytes();
     let wanted = held.saturating_add(more as u64);
     if wanted <= MIN_SHARE_BYTES {
         return Ok(());
     }
-    let limit_bytes = (reserve::room().saturating_add(held) / 2).max(MIN_SHARE_BYTES);
-    (wanted <= limit_bytes)
-        .then_some(())
-        .ok_or(Refused { limit_bytes })
+    claim(held, more as u64)
+}
+
+#[cold]
+fn claim(held: u64, more: u64) -> Result<(), Refused> {
+    let old = CLAIM.get().unwrap_or_default();
+    let mut new = old;
+    if more > old.unused_bytes {
+        (new.announced_bytes, new.unused_bytes, new.start) = (more, more, allocated::by_thread());
+    }
+    new.margin_bytes = held.saturating_add(new.unused_bytes) / 2;
+    let mut limit_bytes = 0;
+    let replace = |all: u64| {
+        let others = all - old.bytes();
+        let room = reserve::unallocated().saturating_sub(others).saturating_add(held);
+        limit_bytes = (room / 2)
+            .min(room.saturating_sub(reserve::cushion()))
+            .max(MIN_SHARE_BYTES);
+        (held.saturating_add(more) <= limit_bytes).then(|| others + new.bytes())
+    };
+    CLAIMED
+        .fetch_update(SeqCst, SeqCst, replace)
+        .map_err(|_| Refused { limit_bytes })?;
+    CLAIM.set(Some(new));
+    Ok(())
+}
+
+/// Returns the bytes that other threads have claimed.
+pub(crate) fn claimed_by_others() -> u64 {
+    CLAIMED.load(SeqCst) - CLAIM.get().map_or(0, Claim::bytes)
+}
+
+#[inline]
+pub(crate) fn release_claim() {
+    if let Some(claim) = CLAIM.take() {
+        CLAIMED.fetch_sub(claim.bytes(), SeqCst);
+    }
 }
 
 /// Calls `work`, and ends it at a [`checkpoint`] if the request needs too much memory.
@@ -122,6 +184,44 @@ fn refuse_unless_room_for(bytes: usize) {
     }
 }
 
-pub(crate) fn make_check_due() {
+/// Records that this thread has added to the allocated total.
+pub(crate) fn note_step() {
     IS_DUE.set(true);
+    if let Some(claim) = CLAIM.get() {
+        let used = (allocated::by_thread() - claim.start).max(0) as u64;
+        let unused_bytes = claim.announced_bytes.saturating_sub(used);
+        CLAIMED.fetch_add(unused_bytes.wrapping_sub(claim.unused_bytes), SeqCst);
+        CLAIM.set(Some(Claim {
+            unused_bytes,
+            ..claim
+        }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reserve::Reserve;
+
+    #[test]
+    fn two_threads_are_not_promised_the_same_room() {
+        let reserve = Reserve {
+            process_limit: 1000 << 20,
+            maxmemory: 0,
+        };
+        reserve.apply(0);
+        let fits = || {
+            let fits = check(400 << 20).is_ok();
+            allocated::publish();
+            fits
+        };
+        let fits_elsewhere = || std::thread::scope(|scope| scope.spawn(fits).join().unwrap());
+        assert_eq!(
+            (check(400 << 20), check(400 << 20), check(0)),
+            (Ok(()), Ok(()), Ok(()))
+        );
+        assert!(!fits_elsewhere());
+        allocated::publish();
+        assert!(fits_elsewhere());
+    }
 }

@@ -3,12 +3,13 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::{allocated, data};
+use crate::{allocated, data, pages, request};
 
 /// The reserve exceeds `maxmemory` by at most this many bytes, however large the machine is.
 const MAX_EXCESS_BYTES: u64 = 1 << 30;
 
-/// The three numbers of the latest [`Reserve::apply`], from which [`room`] follows.
+/// The numbers of the latest [`Reserve::apply`], from which [`room`] follows.
+static BYTES: AtomicU64 = AtomicU64::new(0);
 static MAXMEMORY: AtomicU64 = AtomicU64::new(0);
 static BESIDE_DATA: AtomicU64 = AtomicU64::new(u64::MAX);
 static MAX_ALLOCATED: AtomicU64 = AtomicU64::new(u64::MAX);
@@ -99,6 +100,7 @@ impl Reserve {
     /// Makes this the reserve of the process. `granted_bytes` is what directives allow beyond the shares.
     pub fn apply(self, granted_bytes: u64) {
         let for_allocator = self.share(Share::Allocator);
+        BYTES.store(self.bytes(), Relaxed);
         MAXMEMORY.store(self.maxmemory, Relaxed);
         BESIDE_DATA.store(
             match self.maxmemory {
@@ -117,9 +119,39 @@ pub fn ceiling() -> u64 {
     (data.saturating_add(BESIDE_DATA.load(Relaxed))).min(MAX_ALLOCATED.load(Relaxed))
 }
 
-/// Returns the bytes that may still be allocated below the [`ceiling`].
+/// Returns the size of the process's reserve, in bytes.
+pub(crate) fn bytes() -> u64 {
+    BYTES.load(Relaxed)
+}
+
+/// Returns `bytes` if the reserve has at least 1 GiB, and proportionally less otherwise. This limits a queue that is empty
+/// unless a peer is slow, and that therefore has no share.
+pub fn scaled(bytes: usize) -> usize {
+    const FULL_SIZE_MIB: u64 = 1024;
+    match self::bytes() >> 20 {
+        mib @ 1..FULL_SIZE_MIB => (bytes as u64 * mib / FULL_SIZE_MIB) as usize,
+        _ => bytes,
+    }
+}
+
+/// Returns the part of the [`room`] that large requests must leave. It is for what is never refused: small requests on all
+/// threads, and the log.
+pub fn cushion() -> u64 {
+    scaled(256 << 20) as u64
+}
+
+/// Returns the bytes that this thread may still allocate below the [`ceiling`].
 pub fn room() -> u64 {
-    ceiling().saturating_sub(allocated::total())
+    unallocated().saturating_sub(request::claimed_by_others())
+}
+
+/// Like [`room`], but includes what requests have claimed.
+pub(crate) fn unallocated() -> u64 {
+    // The overhead grows with the number of threads, so no share bounds it. The other half of the allocator's share is for the
+    // program and the kernel.
+    let excess = pages::overhead().saturating_sub(bytes() / 100 * Share::Allocator.percent() / 2);
+    let limit = ceiling().min(MAX_ALLOCATED.load(Relaxed).saturating_sub(excess));
+    limit.saturating_sub(allocated::total())
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ mod notify;
 mod output;
 mod pause;
 mod refusals;
-pub(crate) mod reserve;
+mod reserve;
 mod settings;
 
 pub use pause::PauseMode;
@@ -25,7 +25,6 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use holdfast_base_memory::budget::MemoryPool;
 use holdfast_base_net::tls::Tls;
 use holdfast_config::Config;
 use holdfast_replication_log::ReplicationLog;
@@ -142,10 +141,6 @@ pub struct Engine {
     /// The failovers, migrations, backups and shutdowns that have stopped writes.
     pub write_stops: WriteStops,
     eviction_low: Mutex<Option<EvictionLow>>,
-    /// See [`Engine::defend_reserve`]. On the monotonic clock.
-    short_of_pages_until_ms: std::sync::atomic::AtomicI64,
-    /// See [`Self::charge_key_lists`].
-    pub(crate) key_lists: MemoryPool,
 }
 
 // A derived implementation would format the whole server, and each crate with a trait object would compile it again.
@@ -230,8 +225,6 @@ impl Engine {
             pauses: Pauses::default(),
             write_stops: WriteStops::default(),
             eviction_low: Mutex::default(),
-            short_of_pages_until_ms: Default::default(),
-            key_lists: MemoryPool::default(),
             config,
         };
         (Arc::new(engine), garbage)

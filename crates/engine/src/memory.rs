@@ -2,11 +2,11 @@
 
 pub use holdfast_base_memory::allocated::{by_thread as allocated_by_thread, total as used};
 pub use holdfast_base_memory::budget::{MemoryCharge, MemoryPool};
+pub use holdfast_base_memory::pages::purge;
 pub use holdfast_base_memory::reserve::Share;
 pub use holdfast_base_memory::system::{process_limit, system_total};
 use nix::unistd::{SysconfVar, sysconf};
-use parking_lot::Mutex;
-use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};
+use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print};
 
 /// Returns the memory that an allocation of `bytes` takes. jemalloc has four size classes per power of two.
 #[inline]
@@ -42,48 +42,6 @@ pub fn figures() -> AllocatorStats {
         retained: stats::retained::read().unwrap_or(0) as u64,
         metadata: stats::metadata::read().unwrap_or(0) as u64,
     }
-}
-
-/// True while the allocator keeps no unused pages. The lock serializes changes of its decay times.
-static KEEPS_NO_PAGES: Mutex<bool> = Mutex::new(false);
-
-/// Immediately releases all unused pages to the system. Returns `false` if the allocator refuses.
-///
-/// The allocator normally releases a page once it has been unused for `dirty_decay_ms`. This function temporarily sets
-/// that time to 0, which forces the release and needs no `unsafe` code.
-pub fn purge() -> bool {
-    let keeps_no_pages = KEEPS_NO_PAGES.lock();
-    set_decay(true) && set_decay(*keeps_no_pages)
-}
-
-/// Makes the allocator release each page as soon as it is unused, or return to its usual delay.
-pub fn keep_no_pages(is_on: bool) {
-    let mut keeps_no_pages = KEEPS_NO_PAGES.lock();
-    if std::mem::replace(&mut *keeps_no_pages, is_on) != is_on {
-        set_decay(is_on);
-    }
-}
-
-/// Sets the decay times of all arenas to 0, or to their initial values. Returns `false` if the allocator refuses.
-fn set_decay(is_immediate: bool) -> bool {
-    let Ok(arenas) = arenas::narenas::read() else {
-        return false;
-    };
-    let mut done = false;
-    for (name, initial) in [
-        (b"arena.0.dirty_decay_ms\0".name(), b"opt.dirty_decay_ms\0".name()),
-        (b"arena.0.muzzy_decay_ms\0".name(), b"opt.muzzy_decay_ms\0".name()),
-    ] {
-        let (Ok(mut mib), Ok(initial_ms)) = (name.mib::<[usize; 3]>(), Access::<isize>::read(initial)) else {
-            continue;
-        };
-        for arena in 0..arenas as usize {
-            mib[1] = arena;
-            // The write fails for an arena that was never used, which has no pages.
-            done |= mib.write(if is_immediate { 0 } else { initial_ms }).is_ok();
-        }
-    }
-    done
 }
 
 /// Starts or stops the allocator's threads that release unused pages. Without them, an idle server releases none.

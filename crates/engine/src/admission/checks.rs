@@ -20,7 +20,6 @@ use crate::blocking::Waiter;
 use crate::client::flag;
 use crate::cold::command::{queued, read_values};
 use crate::engine::eviction::EvictionOutcome;
-use crate::engine::reserve::has_long_key_lists;
 use crate::locking::keys_of;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::import::RESERVE_DIVISOR;
@@ -69,11 +68,17 @@ pub(super) fn kept_names(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     Ok(())
 }
 
-/// Refuses a command with very many keys if the reserve has no room for the key lists of all such commands.
+/// Refuses a command with very many keys if the reserve has no room for their lists. Those are built before a handler
+/// can be refused.
 #[inline(always)]
 pub(super) fn room_for_key_lists(session: &Session, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
-    if has_long_key_lists(entry, frame) && session.importing.is_none() {
-        request::check(session.engine.key_lists.bytes() as usize).map_err(|refused| refused.to_string())?;
+    /// The memory that routing and locking take for each key of a command, in bytes.
+    const LISTED_KEY_BYTES: usize = 64;
+    if frame.len() > MIN_SHARE_BYTES as usize / LISTED_KEY_BYTES
+        && entry.keys == KeyPlan::Specs
+        && session.importing.is_none()
+    {
+        request::check(frame.len() * LISTED_KEY_BYTES).map_err(|refused| refused.to_string())?;
     }
     Ok(())
 }

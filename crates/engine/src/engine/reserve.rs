@@ -3,43 +3,18 @@
 //!
 //! Must not know: how a limit is enforced.
 
-use std::sync::atomic::Ordering;
-
-use holdfast_base_memory::budget::{MIN_SHARE_BYTES, MemoryCharge};
+use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::pages;
 use holdfast_base_memory::reserve::{self, Reserve, Share};
-use holdfast_resp::Frame;
 
 use super::Engine;
 use crate::memory;
-use crate::registry::{CommandEntry, KeyPlan};
 use crate::throttle::Cause;
 
 /// The highest automatic limit of all running commands together.
 const MAX_COMMANDS_BYTES: u64 = 1 << 30;
 
-/// For this time after the process was large, the allocator keeps no unused pages.
-const SHORT_OF_PAGES_MS: i64 = 10_000;
-
-/// The memory that routing and locking take for each key of a command, in bytes.
-const LISTED_KEY_BYTES: u64 = 64;
-
-/// Returns `true` if the lists of a command's keys may take more memory than any request is allowed.
-#[inline(always)]
-pub(crate) fn has_long_key_lists(entry: &CommandEntry, frame: &Frame<'_>) -> bool {
-    frame.len() as u64 > MIN_SHARE_BYTES / LISTED_KEY_BYTES && entry.keys == KeyPlan::Specs
-}
-
 impl Engine {
-    /// Announces long lists of keys until the charge is dropped. They are built before a handler can be refused, and
-    /// possibly on all threads at once, so admission checks their sum.
-    pub(crate) fn charge_key_lists(&self, entry: &CommandEntry, frame: &Frame<'_>) -> Option<MemoryCharge> {
-        has_long_key_lists(entry, frame).then(|| {
-            let mut charge = self.key_lists.charge();
-            charge.set(frame.len() as u64 * LISTED_KEY_BYTES);
-            charge
-        })
-    }
-
     /// Returns the reserve for the current configuration.
     pub fn reserve(&self) -> Reserve {
         Reserve {
@@ -109,13 +84,6 @@ impl Engine {
         let is_freeing = self.reclaim.pending_bytes() + old_values as u64 > MIN_SHARE_BYTES;
         self.throttle
             .set(Cause::Memory, is_freeing && reserve::room() == 0);
-        // Large values can leave more unused pages between two ticks than the reserve has room for.
-        let (now_ms, ceiling) = (self.steady_ms(), reserve::ceiling());
-        if memory::rss() > ceiling.saturating_sub(self.reserve().bytes() / 3) {
-            self.short_of_pages_until_ms
-                .store(now_ms + SHORT_OF_PAGES_MS, Ordering::Relaxed);
-        }
-        memory::keep_no_pages(now_ms < self.short_of_pages_until_ms.load(Ordering::Relaxed));
-        memory::rss() > ceiling
+        pages::check() > reserve::ceiling()
     }
 }

@@ -108,8 +108,6 @@ impl Session {
         w.serve(&self.client);
         let engine = w.engine_handle();
         let (found, mut keys) = (Registry::get().resolve(&frame).ok(), BatchKeys::new());
-        // A batch needs no such charge, because its input is limited to a few hundred KiB.
-        let _key_lists = found.and_then(|entry| engine.charge_key_lists(entry, &frame));
         if let Some(entry) = found {
             hash_keys(&engine.keyspace, entry, &frame, &mut keys);
         }

@@ -129,7 +129,8 @@ impl Output {
     /// Frees the sent part of a large buffer, once it is at least half. The limits count only the unsent part.
     pub fn free_sent(&mut self) {
         if self.sent > MAX_KEPT_BUFFER_BYTES && self.sent >= self.pending() {
-            self.bytes = self.bytes[self.sent..].to_vec();
+            self.bytes.drain(..self.sent);
+            self.bytes.shrink_to_fit();
             let sent = std::mem::take(&mut self.sent);
             self.free -= sent;
             self.marks.iter_mut().for_each(|mark| mark.end -= sent);
