@@ -31,7 +31,6 @@ use std::sync::Arc;
 
 use holdfast_scripting::CjsonSettings;
 
-use crate::memory::MemoryPool;
 use crate::wait::Waits;
 use busy::Busy;
 use cache::ScriptCache;
@@ -49,7 +48,7 @@ pub struct Scripts {
     /// The `cjson` settings, shared by all scripts.
     pub cjson: Arc<CjsonSettings>,
     /// The memory of running scripts.
-    memory: MemoryPool,
+    memory: budget::ScriptPool,
 }
 
 impl Scripts {
@@ -60,7 +59,7 @@ impl Scripts {
             libraries: Libraries::default(),
             busy: Busy::new(rows, waits),
             cjson: Arc::default(),
-            memory: MemoryPool::default(),
+            memory: budget::ScriptPool::default(),
         }
     }
 }

@@ -223,10 +223,11 @@ impl Reply {
         }
     }
 
-    /// Clears the buffer, and frees it if it held more than `max_bytes`.
+    /// Clears the buffer, and frees it if it has held more than `max_bytes`.
     #[inline]
     pub fn clear_and_shrink(&mut self, max_bytes: usize) {
-        if self.buf.len() > max_bytes {
+        // The length alone does not tell, because an error may have replaced a long reply.
+        if self.buf.len() > max_bytes || self.buf.capacity() > 2 * max_bytes {
             self.buf = Vec::new();
         }
         self.clear();

@@ -25,6 +25,8 @@ const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 /// A reply up to this size is converted without Lua's memory limit, in bytes. Its Lua value can be 30 times as large.
 const MAX_UNCHECKED_REPLY_BYTES: usize = 16 << 10;
+/// A script asks for its memory limit again when it has grown by this many bytes.
+const MEMORY_REPORT_STEP_BYTES: usize = 256 << 10;
 
 /// A double holds every whole number up to this one, and `format_double` prints all its digits.
 const MAX_EXACT_INTEGER: u64 = 1 << 53;
@@ -42,6 +44,8 @@ pub(crate) struct ApiState {
     pub(crate) asked: Cell<Option<Instant>>,
     /// Memory limit of the Lua state while Lua code runs, in bytes.
     pub(crate) memory_limit: Cell<usize>,
+    /// The size of the Lua state when it got that limit, in bytes.
+    pub(crate) reported_bytes: Cell<usize>,
     /// State of the library that is being loaded, if any: the start time and the functions registered so far.
     pub(crate) loading: RefCell<Option<(Instant, Vec<Registered>)>>,
     /// True if loading a function library took too long.
@@ -58,6 +62,7 @@ impl ApiState {
             dying: Cell::new(false),
             asked: Cell::new(None),
             memory_limit: Cell::new(0),
+            reported_bytes: Cell::new(0),
             loading: RefCell::new(None),
             timed_out: Cell::new(false),
             argv: RefCell::default(),
@@ -81,18 +86,28 @@ impl ApiState {
         if is_due != Some(false) {
             self.asked.set(Some(now));
         }
-        if !self.dying.get() && is_due != Some(true) {
+        if !self.dying.get() && is_due != Some(true) && !self.has_grown(lua) {
             return Ok(());
         }
         if self.dying.get() || host::with(|h| h.tick()) == Some(Tick::Stop) {
             self.dying.set(true);
             return Err(stop());
         }
+        self.report_memory(lua);
+        lua.set_memory_limit(self.memory_limit.get()).map(drop)
+    }
+
+    fn has_grown(&self, lua: &Lua) -> bool {
+        lua.used_memory() > self.reported_bytes.get() + MEMORY_REPORT_STEP_BYTES
+    }
+
+    /// Tells the host the size of the Lua state, and stores the limit that it returns.
+    #[cold]
+    fn report_memory(&self, lua: &Lua) {
+        self.reported_bytes.set(lua.used_memory());
         if let Some(limit) = host::with(|host| host.memory_limit(lua.used_memory())).flatten() {
             self.memory_limit.set(limit);
-            lua.set_memory_limit(limit)?;
         }
-        Ok(())
     }
 }
 
@@ -230,6 +245,9 @@ fn error_table(lua: &Lua, names: &ReplyFieldNames, text: impl AsRef<[u8]>) -> ml
 fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
     lua.set_memory_limit(0)?;
     let mut result = f();
+    if state.has_grown(lua) {
+        state.report_memory(lua);
+    }
     let limit = state.memory_limit.get();
     let is_over = || limit != 0 && lua.used_memory() > limit;
     if is_over() {

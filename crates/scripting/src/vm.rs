@@ -24,7 +24,7 @@ use crate::{result, values};
 /// strings.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
 /// Garbage is collected after a script if the Lua state has grown by this many bytes since the last time, and has doubled.
-const GC_THRESHOLD_BYTES: usize = 2 << 20;
+const GC_THRESHOLD_BYTES: usize = 512 << 10;
 /// Length threshold for long scripts, in bytes. Scripts up to this length are compiled in one step. Longer scripts are
 /// compiled piece by piece, under a time limit.
 const LONG_SOURCE_BYTES: usize = 64 << 10;
@@ -242,6 +242,7 @@ impl Vm {
         self.state.resp.set(Proto::Resp2);
         self.state.dying.set(false);
         self.state.asked.set(None);
+        self.state.reported_bytes.set(self.lua.used_memory());
         let Arguments { keys, argv } = arguments;
         self.limit(memory_limit);
         let result = host::lend(host, || way.call::<(bool, Value)>((function, &keys, &argv)));
@@ -262,8 +263,13 @@ impl Vm {
         let (used, live) = (self.lua.used_memory(), self.live_bytes.get());
         if used > live + live.max(GC_THRESHOLD_BYTES) {
             let _cannot_fail = self.forget_arguments.call::<()>(());
-            let _pending_error = self.lua.gc_collect();
-            self.live_bytes.set(self.lua.used_memory());
+            // A collection only halves Lua's buffer for concatenations, and its table of strings.
+            self.live_bytes.set(usize::MAX);
+            while self.live_bytes.replace(self.lua.used_memory())
+                > self.lua.used_memory() + GC_THRESHOLD_BYTES
+            {
+                let _pending_error = self.lua.gc_collect();
+            }
         }
     }
 

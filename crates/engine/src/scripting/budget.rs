@@ -2,8 +2,13 @@
 //!
 //! Must not know: how Lua enforces a limit.
 
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use holdfast_base_memory::reserve;
+
 use crate::Engine;
-use crate::memory::{MemoryCharge, Share};
+use crate::memory::{MemoryCharge, MemoryPool, Share};
 
 /// The lowest limit that a script gets, in bytes.
 const MIN_BYTES: u64 = 1 << 20;
@@ -16,26 +21,58 @@ pub(super) fn limit(engine: &Engine) -> usize {
     bytes.max(MIN_BYTES) as usize
 }
 
-/// The memory of one running script.
+/// The memory of all running scripts.
 #[derive(Debug, Default)]
-pub(super) struct ScriptMemory {
-    /// Created once the script is large, so that short scripts touch no shared counter.
+pub(super) struct ScriptPool {
+    /// What the large scripts have reported.
+    charges: MemoryPool,
+    running: AtomicU64,
+}
+
+/// The memory of one running script.
+#[derive(Debug)]
+pub(super) struct ScriptMemory<'a> {
+    pool: &'a ScriptPool,
+    /// The size of the Lua state before the script: its arguments, compiled scripts and garbage.
+    initial_bytes: u64,
+    /// Created once the script is large.
     charge: Option<MemoryCharge>,
 }
 
-impl ScriptMemory {
-    /// Records that the script uses `bytes`. Returns the part of `limit` that other scripts leave to it.
-    pub(super) fn update(&mut self, engine: &Engine, bytes: usize, limit: usize) -> usize {
-        if self.charge.is_none() && (bytes as u64) < MIN_BYTES {
-            return limit;
+impl ScriptPool {
+    /// Counts a script as running until the result is dropped.
+    pub(super) fn start(&self, initial_bytes: usize) -> ScriptMemory<'_> {
+        self.running.fetch_add(1, Relaxed);
+        ScriptMemory {
+            pool: self,
+            initial_bytes: initial_bytes as u64,
+            charge: None,
         }
-        let pool = &engine.scripts.memory;
-        self.charge.get_or_insert_with(|| pool.charge()).set(bytes as u64);
-        let others = (pool.bytes() as usize).saturating_sub(bytes);
+    }
+}
+
+impl ScriptMemory<'_> {
+    /// Records that the script uses `bytes`. Returns how much of `limit` it may use until the next call.
+    pub(super) fn update(&mut self, bytes: usize, limit: usize) -> usize {
+        let (bytes, limit, charges) = (bytes as u64, limit as u64, &self.pool.charges);
+        // A few instructions can allocate any amount, so the scripts must not all count on the same free memory.
+        let mut growth = limit.saturating_mul(2) / self.pool.running.load(Relaxed);
+        if self.charge.is_some() || bytes >= self.initial_bytes + MIN_BYTES {
+            self.charge.get_or_insert_with(|| charges.charge()).set(bytes);
+            growth = growth.min(reserve::room().saturating_sub(reserve::cushion()) / 2);
+        }
+        let others = charges
+            .bytes()
+            .saturating_sub(self.charge.as_ref().map_or(0, MemoryCharge::bytes));
+        let allowed = limit.saturating_sub(others).min(bytes.saturating_add(growth));
         // Keep a little for each script, so that one large script does not make all small ones fail.
-        limit
-            .saturating_sub(others)
-            .max(limit / 32)
-            .max(MIN_BYTES as usize)
+        let least = self.initial_bytes + (limit / 32).max(MIN_BYTES);
+        allowed.max(least).min(limit) as usize
+    }
+}
+
+impl Drop for ScriptMemory<'_> {
+    fn drop(&mut self) {
+        self.pool.running.fetch_sub(1, Relaxed);
     }
 }

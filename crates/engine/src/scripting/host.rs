@@ -39,7 +39,7 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub(super) state: ScriptState,
     /// `None` until the script is registered as long-running.
     pub(super) running: Option<Arc<RunningScript>>,
-    pub(super) memory: ScriptMemory,
+    pub(super) memory: ScriptMemory<'a>,
     /// All declared keys. Filled when a key is not among [`ScriptRules::first_keys`].
     pub(super) sorted_keys: Vec<&'a [u8]>,
     /// Index of the transaction's first log record that `logged_bytes` does not include yet. `None` before the first
@@ -190,8 +190,7 @@ impl ScriptHost<'_, '_> {
     /// Runs a command of a script whose keys are on several nodes.
     #[cold]
     fn run_remote(&mut self, entry: &'static CommandEntry, frame: Frame<'_>) -> Result<(), Refusal> {
-        // A server refuses a script at its start or first write. Here, any stripe that it writes to may be the full
-        // one.
+        // A server refuses a script at its start or first write. Here, any shard that it writes to may be the full one.
         if !self.state.wrote && self.state.flags.has(ScriptFlags::COMPAT) {
             self.seen.ignores_maxmemory = !entry.is(Flags::DENYOOM);
         }
@@ -517,7 +516,7 @@ impl Host for ScriptHost<'_, '_> {
 
     fn memory_limit(&mut self, used_bytes: usize) -> Option<usize> {
         let bytes = used_bytes + self.logged_bytes;
-        Some(self.memory.update(&self.w.engine, bytes, self.rules.memory_limit))
+        Some(self.memory.update(bytes, self.rules.memory_limit))
     }
 
     fn may_call(&mut self, argv: Frame<'_>) -> Option<bool> {

@@ -21,7 +21,7 @@ const MAX_COMPILED_SCRIPTS: usize = 1024;
 /// Maximum total source length of a thread's compiled scripts, in bytes. A single script may be longer.
 const MAX_COMPILED_BYTES: usize = 4 << 20;
 /// The buffer `Local::reply` is freed after use if it is larger than this many bytes.
-const MAX_KEPT_REPLY_BYTES: usize = 256 << 10;
+const MAX_KEPT_REPLY_BYTES: usize = 128 << 10;
 
 /// A thread's Lua state and compiled scripts.
 #[derive(Debug)]
@@ -121,10 +121,7 @@ impl Local {
 
     /// Puts back the state obtained from [`Local::take`].
     pub fn give_back(mut self: Box<Self>) {
-        if self.reply.len() > MAX_KEPT_REPLY_BYTES {
-            drop(self.reply.take());
-        }
-        self.reply.clear();
+        self.reply.clear_and_shrink(MAX_KEPT_REPLY_BYTES);
         self.vm.collect_large_garbage();
         self.reported.update(self.vm.used_memory());
         LOCAL.with_borrow_mut(|l| *l = Some(self));

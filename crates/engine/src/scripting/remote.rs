@@ -72,7 +72,8 @@ impl Session {
                 |w: &mut Worker| self.run_server(entry, handler, Args::new(&frame), w, Some(&mut locked));
             w.with_context(|context| context.port = Port::STANDALONE, run);
         }
-        let failure = undo::failure(w).map(str::to_owned);
+        let refusal = w.reply.refusal().map(|refused| refused.to_string());
+        let failure = undo::failure(w).map(str::to_owned).or(refusal);
         w.command.transaction = None;
         change.commit(w, &mut locked);
         self.remote = None;

@@ -27,7 +27,7 @@ use holdfast_storage::keyspace::{HashedKey, Locked, StripeSet};
 use smallvec::SmallVec;
 
 use super::Learned;
-use super::budget::{self, ScriptMemory};
+use super::budget;
 use super::busy::ScriptKind;
 use super::host::{LoadingHost, Restart, ScriptEffects, ScriptHost, ScriptRules};
 use super::libraries::{Function, Library};
@@ -259,6 +259,7 @@ impl ScriptRun<'_> {
         locked: &mut Locked<'_>,
     ) -> (Result<ScriptReturn, ScriptError>, ScriptEffects, bool) {
         let (job, limit, db) = (self.job, self.limit, call.session.db);
+        let engine = call.w.engine_handle();
         call.session.login.pin(true);
         let mut host = ScriptHost {
             rules: ScriptRules {
@@ -280,7 +281,7 @@ impl ScriptRun<'_> {
             locked,
             seen: ScriptEffects::default(),
             running: None,
-            memory: ScriptMemory::default(),
+            memory: engine.scripts.memory.start(self.vm.used_memory()),
             sorted_keys: Vec::new(),
             first_logged: None,
             logged_bytes: 0,
@@ -288,7 +289,9 @@ impl ScriptRun<'_> {
         self.reply.set_limit(limit);
         self.reply.library_style = host.w.reply.library_style;
         std::mem::swap(&mut host.w.reply, self.reply);
-        let mut result = arguments.and_then(|arguments| (self.invoke)(self.vm, arguments, &mut host, limit));
+        let first_limit = host.memory.update(self.vm.used_memory(), limit);
+        let mut result =
+            arguments.and_then(|arguments| (self.invoke)(self.vm, arguments, &mut host, first_limit));
         std::mem::swap(&mut host.w.reply, self.reply);
         if let Err(error) = &mut result {
             if error.text.ends_with(OUT_OF_MEMORY.as_bytes()) {
