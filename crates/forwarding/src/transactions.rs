@@ -31,7 +31,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use holdfast_base_memory::budget::MIN_SHARE_BYTES;
 use holdfast_base_memory::reserve;
 use holdfast_cluster_transactions::{GroupId, Target};
 use holdfast_engine::worker::Worker;
@@ -46,12 +45,22 @@ use crate::mux::Channel;
 
 /// Maximum size of the holds and commands on one node, of one message, and of a transaction's effects, in bytes.
 const MAX_BYTES: usize = 256 << 20;
+/// A request may always have this many bytes. The number is low because thousands can run at once.
+const MIN_REQUEST_BYTES: usize = 64 << 10;
 
 /// Returns the size that the commands, effects or replies of one request may have now, in bytes. They exist about four
 /// times on their way, and a request may take half of what is left of the reserve.
 fn max_request_bytes() -> usize {
-    (reserve::room() / 8).clamp(MIN_SHARE_BYTES, MAX_BYTES as u64) as usize
+    let room = reserve::room();
+    let usable = room.min(room.saturating_sub(reserve::cushion()).saturating_mul(2));
+    ((usable / 8) as usize).clamp(MIN_REQUEST_BYTES, MAX_BYTES)
 }
+
+/// Returns `true` if a request that already holds `bytes` may go on. Others may have taken the room that it began with.
+fn still_fits(bytes: usize) -> bool {
+    bytes <= MIN_REQUEST_BYTES || bytes <= 2 * max_request_bytes()
+}
+
 /// Maximum number of scripts that this node runs as transactions at the same time. Each occupies a thread.
 const MAX_SCRIPTS: usize = 64;
 /// Maximum number of keys whose waiting times are kept.

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base_memory::reserve;
 use holdfast_base_notify::Notifier;
 use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{Node, View};
@@ -71,7 +72,7 @@ impl Publisher {
             Peers::count(&self.shared.peers.dropped);
             return;
         }
-        let lost = self.bytes.fetch_add(size, Ordering::Relaxed) > MAX_WAITING_BYTES
+        let lost = self.bytes.fetch_add(size, Ordering::Relaxed) > reserve::scaled(MAX_WAITING_BYTES)
             || self
                 .queue
                 .try_send(publication(channel, message, sharded))
@@ -97,7 +98,7 @@ impl Publisher {
 /// Returns `true` if publishers should wait. `room` is the number of messages that the queue can still take.
 fn is_congested(room: usize, bytes: &AtomicUsize) -> bool {
     room < MAX_WAITING - MAX_WAITING / THROTTLE_DIVISOR
-        || bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES / THROTTLE_DIVISOR
+        || bytes.load(Ordering::Relaxed) > reserve::scaled(MAX_WAITING_BYTES) / THROTTLE_DIVISOR
 }
 
 fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
@@ -193,7 +194,7 @@ impl PublishDelivery {
     async fn has_room(&mut self, queue: &SendQueue, node: NodeId, to: &BusAddress, len: usize) -> bool {
         let is_full = || {
             let waiting = queue.waiting();
-            waiting == MAX_QUEUED_MESSAGES || waiting * len > MAX_PEER_BYTES
+            waiting == MAX_QUEUED_MESSAGES || waiting * len > reserve::scaled(MAX_PEER_BYTES)
         };
         let begin = Instant::now();
         while is_full() {

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use holdfast_base_memory::reserve;
 use serde::{Deserialize, Serialize};
 
 /// Publishers are throttled once the queued messages total this many bytes.
@@ -50,7 +51,7 @@ pub(super) struct HeldMessages {
 
 impl HeldMessages {
     pub fn push(&mut self, offset: u64, message: OutgoingMessage) {
-        if self.bytes < MAX_BYTES {
+        if self.bytes < reserve::scaled(MAX_BYTES) {
             self.bytes += message.bytes();
             self.queue.push_back((offset, message));
         }

@@ -25,7 +25,7 @@ use holdfast_storage::slot::key_slot;
 use super::effects::Effects;
 use super::messages::{self, Commands, Key, Outcome, ReadPart, ReadResult, Rejection, Step};
 use super::participant::TOO_LARGE;
-use super::{max_request_bytes, with_worker};
+use super::{max_request_bytes, still_fits, with_worker};
 use crate::placement::HOME_SLOT;
 use crate::wire;
 
@@ -386,7 +386,8 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn check_size(&self, bytes: usize) -> Result<(), Stop> {
-        match bytes.max(self.effects.bytes).max(self.reply_bytes) > self.max_bytes {
+        let bytes = bytes.max(self.effects.bytes).max(self.reply_bytes);
+        match bytes > self.max_bytes || !still_fits(bytes) {
             true => Err(Failure::Full.into()),
             false => Ok(()),
         }

@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 
 use super::messages::{Call, Commands, CommitPart, Key, Outcome, ReadPart, ReadResult, Rejection, Step};
 use super::service::internal_client;
-use super::{MAX_BYTES, max_request_bytes, with_worker};
+use super::{MAX_BYTES, max_request_bytes, still_fits, with_worker};
 use crate::{Forwarding, wire};
 
 /// Interval between attempts to commit a part whose value cannot be read from disk, in ms.
@@ -299,7 +299,7 @@ impl Participant {
                 };
                 let commands = outcome.effects.iter().chain(&outcome.exported);
                 bytes += outcome.reply.len() + commands.map(|commands| commands.bytes.len()).sum::<usize>();
-                if bytes > max_bytes {
+                if bytes > max_bytes || !still_fits(bytes) {
                     Err(TOO_LARGE.to_owned())
                 } else {
                     Ok(outcome)
@@ -361,6 +361,7 @@ impl Participant {
             },
         );
         w.reply.set_limit(max_bytes);
+        w.reply.measure(max_bytes);
         w.reply.library_style = if caller.is_valkey_library {
             ModuleStyle::Valkey
         } else {

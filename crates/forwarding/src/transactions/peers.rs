@@ -11,17 +11,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use holdfast_base_memory::reserve;
 use holdfast_cluster_state::NodeId;
 
-use super::MAX_BYTES;
 use super::messages::Envelope;
+use super::{MAX_BYTES, MIN_REQUEST_BYTES};
 use crate::Forwarding;
 use crate::links::{self, NoLink};
 use crate::mux::{Buffer, Channel};
 
 /// Maximum size of a message, in bytes. Its commands or values are limited to [`MAX_BYTES`].
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_BYTES;
-/// New messages for a peer are dropped while this many bytes wait to be sent to it.
+/// Large messages for a peer are dropped while this many bytes wait to be sent to it. Small ones have a higher limit, so that
+/// ordinary requests need not wait to be repeated.
 const MAX_UNSENT_BYTES: usize = 64 << 20;
 
 #[derive(Default)]
@@ -41,12 +43,14 @@ impl Peers {
         if channel.take_if(|channel| !channel.is_open()).is_some() {
             *output = Buffer::default();
         }
-        if output.unread().len() < MAX_UNSENT_BYTES {
-            let message = crate::wire::encode(envelope);
-            if message.len() <= MAX_MESSAGE_BYTES {
-                output.bytes.extend((message.len() as u32).to_le_bytes());
-                output.bytes.extend_from_slice(&message);
-            }
+        let message = crate::wire::encode(envelope);
+        let limit = match message.len() > MIN_REQUEST_BYTES {
+            true => reserve::scaled(MAX_UNSENT_BYTES),
+            false => 3 * reserve::scaled(MAX_UNSENT_BYTES),
+        };
+        if output.unread().len() < limit && message.len() <= MAX_MESSAGE_BYTES {
+            output.bytes.extend((message.len() as u32).to_le_bytes());
+            output.bytes.extend_from_slice(&message);
         }
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_base_memory::reserve;
 use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::gate::Gate;
@@ -96,7 +97,7 @@ impl Publisher {
         gate_client: &Arc<Client>,
         lane: usize,
     ) {
-        if self.waiting_bytes >= MAX_WAITING_BYTES {
+        if self.waiting_bytes >= reserve::scaled(MAX_WAITING_BYTES) {
             return;
         }
         self.waiting_bytes += publication.message.bytes();
@@ -122,7 +123,9 @@ impl Publisher {
         while let Some(next) = self.waiting.front() {
             let open = gate.open_for(gate_client, next.era);
             let has_passed = next.offset <= open.read;
-            if !has_passed && !open.is_over || may_send && self.sent_bytes >= MAX_UNCONFIRMED_BYTES {
+            if !has_passed && !open.is_over
+                || may_send && self.sent_bytes >= reserve::scaled(MAX_UNCONFIRMED_BYTES)
+            {
                 break;
             }
             self.waiting_bytes -= next.message.bytes();

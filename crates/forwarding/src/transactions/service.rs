@@ -14,7 +14,9 @@ use bytes::Bytes;
 use holdfast_base_notify::{Notifier, Subscription};
 use holdfast_base_threads::event_loop;
 use holdfast_cluster_state::{NodeGroupId, NodeId};
-use holdfast_cluster_transactions::{Action, Barrier, GroupId, Job, Limits, Message, Record, Step, Usage};
+use holdfast_cluster_transactions::{
+    Action, Barrier, GroupId, Job, Limits, Message, Record, Refusal, Step, Usage,
+};
 use holdfast_engine::client::Client;
 use holdfast_engine::memory::Share;
 use holdfast_engine::transactions::Tenure;
@@ -30,7 +32,7 @@ use super::participant::Participant;
 use super::peers::Peers;
 use super::probes::{self, ProbeInput};
 use super::publishing::Publisher;
-use super::{Input, MAX_BYTES, with_worker};
+use super::{Input, MAX_BYTES, still_fits, with_worker};
 use crate::placement::{self, HOME_SLOT};
 use crate::{Forwarding, Task};
 
@@ -258,7 +260,15 @@ impl Service {
         }
         let transactions = &self.forwarding.engine.transactions;
         let input = match body {
-            Body::Protocol(id, message) => {
+            Body::Protocol(id, mut message) => {
+                // The participant may have more room than this node. Only the reply to a read has content.
+                if let Message::Reply { result, .. } = &mut message
+                    && result
+                        .as_ref()
+                        .is_ok_and(|(_, content)| !still_fits(content.len()))
+                {
+                    *result = Err(Refusal::Full);
+                }
                 transactions.note_use();
                 transactions.with_primary(|primary| primary.receive(from, id, message));
                 return;
