@@ -35,6 +35,9 @@ pub struct Arguments {
         default_value = "single,tier,shards"
     )]
     layouts: Vec<Layout>,
+    /// With `--contained`: this many clients send each command at once, to as many threads.
+    #[arg(long, requires = "contained", default_value_t = 1)]
+    crowd: usize,
 }
 
 /// Describes the measurements in `row` that exceed the limit.
@@ -85,7 +88,7 @@ fn check_products(only: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_contained(layouts: &[Layout], only: &str) -> anyhow::Result<()> {
+fn check_contained(layouts: &[Layout], crowd: usize, only: &str) -> anyhow::Result<()> {
     let plans = [(1_000, 400_000), (50_000, 10_000)].map(|(repetitions, value_bytes)| Plan {
         repetitions,
         value_bytes,
@@ -98,7 +101,7 @@ fn check_contained(layouts: &[Layout], only: &str) -> anyhow::Result<()> {
         } else {
             &plans[..]
         };
-        let (count, faults) = Contained::start(layout)?.run_templates(plans, only)?;
+        let (count, faults) = Contained::start_for(layout, crowd)?.run_templates(plans, only)?;
         println!("{layout:?}: {count} commands, {} faults", faults.len());
         faults.iter().for_each(|fault| println!("  {fault}"));
         has_faults |= !faults.is_empty();
@@ -116,9 +119,10 @@ pub fn main(arguments: Arguments) -> anyhow::Result<()> {
         products,
         contained,
         layouts,
+        crowd,
     } = arguments;
     if contained {
-        return check_contained(&layouts, &only.unwrap_or_default());
+        return check_contained(&layouts, crowd, &only.unwrap_or_default());
     }
     if products {
         return check_products(&only.unwrap_or_default());

@@ -252,3 +252,79 @@ fn many_keys_over_shards_are_refused() -> Result<()> {
     }
     Ok(())
 }
+
+/// The number of threads, and of clients that send a request at the same time.
+const CROWD: usize = 32;
+
+/// Starts servers that are nearly full. The keys `0`, `1` and so on have 1 MB each.
+fn crowded(layout: Layout) -> Result<Contained> {
+    let servers = Contained::start_for(layout, CROWD)?;
+    let (client, value) = (&mut servers.connect()?, "x".repeat(1_000_000));
+    for key in 0..if layout == Layout::Shards { 160 } else { 90 } {
+        run(client, &["SET".into(), key.to_string(), value.clone()])?;
+    }
+    Ok(servers)
+}
+
+fn eval(script: &str, keys: &str) -> Vec<String> {
+    [vec!["EVAL".into(), script.into()], words(keys, "", 0)].concat()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn replies_that_fit_one_at_a_time_stay_within_a_container_together() -> Result<()> {
+    let servers = crowded(Layout::Single)?;
+    for _ in 0..10 {
+        servers.call_at_once(|key| words("MGET", &key.to_string(), 30))?;
+        servers.assert_unharmed()?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn scripts_that_fit_one_at_a_time_stay_within_a_container_together() -> Result<()> {
+    let script = "local s = string.rep('x', 2000000) local t = {s .. 1, s .. 2, s .. 3} for i = 1, 3 do redis.sha1hex(s) end";
+    let request = |key| eval(script, &format!("1 {key}"));
+    let servers = crowded(Layout::Single)?;
+    run(&mut servers.connect()?, &request(0))?;
+    for _ in 0..3 {
+        servers.call_at_once(request)?;
+        servers.assert_unharmed()?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn requests_over_shards_that_fit_one_at_a_time_stay_within_a_container_together() -> Result<()> {
+    let servers = crowded(Layout::Shards)?;
+    run(&mut servers.connect()?, &words("SETRANGE {b} 1000000 x", "", 0))?;
+    let request = |client| words(&format!("MGET {{a}}{client}"), "{b}", 5);
+    run(&mut servers.connect()?, &request(0))?;
+    for _ in 0..3 {
+        servers.call_at_once(request)?;
+        servers.assert_unharmed()?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_thread_keeps_no_buffers_of_large_scripts() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    let client = &mut servers.connect()?;
+    run(client, &words("SETRANGE large 4000000 x", "", 0))?;
+    client.call(&eval("return 1", "0"))?;
+    let before = number(client, "memory", "used_memory")?;
+    for script in [
+        "redis.call('GET', 'large') return redis.call('PING')",
+        "local s = string.rep('x', 1000000) return #(s .. s .. s .. s .. s)",
+        "local s, t = string.rep('x', 1000000), {} for i = 1, 100 do t[i] = s end return t",
+    ] {
+        client.call(&eval(script, "0"))?;
+        let after = number(client, "memory", "used_memory")?;
+        ensure!(after < before + 1_500_000, "{before} to {after} bytes: {script}");
+    }
+    Ok(())
+}

@@ -2,6 +2,7 @@
 //! evict a key while the data fits.
 
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Barrier;
 
 use anyhow::{Context, Result, ensure};
 
@@ -34,6 +35,8 @@ pub enum Layout {
 /// Servers with a `maxmemory` of 100 MiB, each in a cgroup of 256 MiB.
 pub struct Contained {
     layout: Layout,
+    /// The number of threads, and of clients that send each command of [`Self::run_templates`] at once.
+    crowd: usize,
     address: SocketAddr,
     nodes: Vec<SocketAddr>,
     _servers: (Option<Server>, Option<Cluster>),
@@ -47,6 +50,19 @@ impl Contained {
     /// # Errors
     /// Fails without root, or if a server does not start.
     pub fn start(layout: Layout) -> Result<Self> {
+        Self::start_for(layout, 1)
+    }
+
+    /// Starts the servers with enough threads to serve `crowd` clients at once.
+    ///
+    /// # Errors
+    /// See [`Self::start`].
+    pub fn start_for(layout: Layout, crowd: usize) -> Result<Self> {
+        let threads = crowd.max(2).to_string();
+        let threads = [
+            ("io-threads", threads.as_str()),
+            ("io-threads-always-active", "yes"),
+        ];
         let cgroups = [Cgroup::new()?, Cgroup::new()?];
         cgroups
             .iter()
@@ -54,6 +70,7 @@ impl Contained {
         let (address, nodes, servers) = if layout == Layout::Shards {
             let mut setup = DIRECTIVES
                 .iter()
+                .chain(&threads)
                 .fold(Setup::standalone(2, 0), |setup, (name, value)| {
                     setup.directive(name, value)
                 });
@@ -68,8 +85,9 @@ impl Contained {
             let tier = [("tier-dir", "tier"), ("cool-after-every-command", "yes")];
             let directives = DIRECTIVES
                 .iter()
+                .chain(&threads)
                 .chain(tier.iter().filter(|_| layout == Layout::Tier));
-            let options = directives.fold(Options::new().threads(2), |options, (name, value)| {
+            let options = directives.fold(Options::new(), |options, (name, value)| {
                 options.directive(name, value)
             });
             let server = Server::start(Role::Subject, &options.wrapper(&cgroups[0].wrapper()))?;
@@ -77,6 +95,7 @@ impl Contained {
         };
         Ok(Self {
             layout,
+            crowd,
             address,
             nodes,
             _servers: servers,
@@ -135,7 +154,7 @@ impl Contained {
                 if let Err(error) = self.run(line, plan) {
                     eprintln!("     {error:#}");
                     faults.push(format!("{line} with {plan:?}: {error:#}"));
-                    *self = Self::start(self.layout)?;
+                    *self = Self::start_for(self.layout, self.crowd)?;
                 }
             }
         }
@@ -155,8 +174,36 @@ impl Contained {
                 prepared => break prepared.context("creating the data")?,
             }
         };
+        if self.crowd > 1 {
+            self.send_at_once(|_| request.clone())?;
+            // Many writes may add more data than fits.
+            return self.assert_alive();
+        }
         let answered = measure::exchange(&mut TcpStream::connect(self.address)?, &request);
         self.assert_unharmed()?;
         answered.map(drop)
+    }
+
+    /// Lets all clients of the crowd send a command at the same time, and waits until each has a reply or is disconnected.
+    /// `command` gets the number of the client.
+    ///
+    /// # Errors
+    /// Fails if a client cannot connect.
+    pub fn call_at_once(&self, command: impl Fn(usize) -> Vec<String>) -> Result<()> {
+        self.send_at_once(|number| measure::encode(&command(number)))
+    }
+
+    fn send_at_once(&self, request: impl Fn(usize) -> Vec<u8>) -> Result<()> {
+        let clients = (0..self.crowd).map(|number| Ok((TcpStream::connect(self.address)?, request(number))));
+        let (clients, start) = (clients.collect::<Result<Vec<_>>>()?, &Barrier::new(self.crowd));
+        std::thread::scope(|scope| {
+            for (mut stream, request) in clients {
+                scope.spawn(move || {
+                    start.wait();
+                    let _may_be_disconnected = measure::exchange(&mut stream, &request);
+                });
+            }
+        });
+        Ok(())
     }
 }

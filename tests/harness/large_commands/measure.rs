@@ -140,11 +140,17 @@ pub(super) fn prepare(client: &mut Client, line: &str, plan: Plan) -> Result<(Ve
     fill(client, line, plan.value_bytes)?;
     fill_per_repetition(client, line, plan.repetitions)?;
     products::fill(client, line, plan)?;
-    let mut bytes = Vec::new();
-    encode_command(&command, &mut bytes);
-    encode_command(&["PING", END_MARK], &mut bytes);
+    let bytes = encode(&command);
     let key = command.into_iter().find(|word| word.starts_with(b"key:"));
     Ok((bytes, key.unwrap_or_else(|| b"key:none".into())))
+}
+
+/// Encodes a command for [`exchange`].
+pub(super) fn encode(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_command(command, &mut bytes);
+    encode_command(&["PING", END_MARK], &mut bytes);
+    bytes
 }
 
 /// Sends the request and discards the replies up to [`END_MARK`]. Returns the first byte received. The replies are not

@@ -14,7 +14,7 @@ use crate::swarm::session::{Session, Words, command};
 /// The requests of one round name a value this many times together.
 const REPETITIONS: usize = 400;
 /// A round has one of these numbers of connections.
-const CONNECTIONS: [usize; 3] = [1, 1, 20];
+const CONNECTIONS: [usize; 4] = [1, 1, 20, 50];
 /// The number of keys, and the bytes of one more argument, of a request that is large in two ways.
 const WIDE_REQUEST: (usize, usize) = (5000, 100_000);
 const STRING_BYTES: usize = 500_000;
