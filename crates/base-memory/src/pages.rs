@@ -39,7 +39,11 @@ struct State {
 /// Records that this thread has just allocated or freed `bytes`.
 pub(crate) fn note_traffic(bytes: usize) {
     if UNTIL_MEASUREMENT.fetch_sub(bytes as i64, Relaxed) <= bytes as i64 {
-        lock().measure(bytes as u64);
+        let mut state = lock();
+        // Another thread may have measured in the meantime.
+        if UNTIL_MEASUREMENT.load(Relaxed) <= 0 {
+            state.measure(bytes as u64);
+        }
     }
 }
 

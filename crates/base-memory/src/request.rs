@@ -15,6 +15,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use crate::budget::MIN_SHARE_BYTES;
 use crate::{allocated, data, reserve};
 
+/// A request of this size is never refused. Up to [`MIN_SHARE_BYTES`], it is refused only before its first change, and only if
+/// half of the [`reserve::cushion`] is gone.
+pub const SMALL_BYTES: usize = 256 << 10;
+
 /// The sum of all threads' [`Claim::bytes`].
 static CLAIMED: AtomicU64 = AtomicU64::new(0);
 
@@ -74,11 +78,11 @@ fn held_bytes() -> u64 {
 ///
 /// # Errors
 /// Fails if it would then hold more than [`MIN_SHARE_BYTES`], and either more than would remain or a part of the
-/// [`reserve::cushion`].
+/// [`reserve::cushion`]. See also [`SMALL_BYTES`].
 pub fn check(more: usize) -> Result<(), Refused> {
     let held = held_bytes();
     let wanted = held.saturating_add(more as u64);
-    if wanted <= MIN_SHARE_BYTES {
+    if wanted <= SMALL_BYTES as u64 || (wanted <= MIN_SHARE_BYTES && !IS_REFUSABLE.get()) {
         return Ok(());
     }
     claim(held, more as u64)
@@ -96,9 +100,13 @@ fn claim(held: u64, more: u64) -> Result<(), Refused> {
     let replace = |all: u64| {
         let others = all - old.bytes();
         let room = reserve::unallocated().saturating_sub(others).saturating_add(held);
-        limit_bytes = (room / 2)
-            .min(room.saturating_sub(reserve::cushion()))
-            .max(MIN_SHARE_BYTES);
+        let cushion = reserve::cushion();
+        let least = if room > cushion / 2 {
+            MIN_SHARE_BYTES
+        } else {
+            SMALL_BYTES as u64
+        };
+        limit_bytes = (room / 2).min(room.saturating_sub(cushion)).max(least);
         (held.saturating_add(more) <= limit_bytes).then(|| others + new.bytes())
     };
     CLAIMED

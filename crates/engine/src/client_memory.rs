@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 
+use holdfast_base_memory::reserve;
 use parking_lot::Mutex;
 
 use crate::client::{Client, ClientClass, Clients, flag};
@@ -28,6 +29,8 @@ pub struct ClientMemory {
     limit: AtomicUsize,
     /// The limit that applies if none is configured, in bytes.
     automatic_limit: AtomicUsize,
+    /// The highest automatic limit, in bytes.
+    share: AtomicU64,
     /// Briefly negative if two threads count one client at the same time.
     total: AtomicIsize,
     /// The unsent output of all clients, in bytes, as a periodic job last counted it.
@@ -55,6 +58,7 @@ impl ClientMemory {
     /// Sets the automatic limit to the clients' `share` of the reserve. It is lower if others have left little `room` there,
     /// because a buffer that grows briefly exists twice. Both arguments are in bytes.
     pub fn set_automatic_limit(&self, share: u64, room: u64) {
+        self.share.store(share, Ordering::Relaxed);
         let bytes = (room.saturating_add(self.total() as u64) / 2).clamp(share / 4, share);
         self.automatic_limit.store(bytes as usize, Ordering::Relaxed);
     }
@@ -93,6 +97,11 @@ impl ClientMemory {
         let is_counted = |bytes| bytes == client.counted_memory.load(Ordering::Relaxed);
         if self.is_limited() || !is_counted(whole_buffers(client)) {
             self.count(client);
+            // Many clients can fill the reserve between two runs of the periodic job.
+            let share = self.share.load(Ordering::Relaxed);
+            if self.total() as u64 > share / 4 {
+                self.set_automatic_limit(share, reserve::room());
+            }
             self.enforce(clients);
         }
     }

@@ -121,6 +121,7 @@ pub fn run_locked(
         may_be_cold,
     };
     let mut result = call.run(w, locked, None);
+    w.reply.ignores_room = false;
     if let Some(refused) = w.reply.refusal()
         && !was_truncated
         && w.command.transaction.is_none()

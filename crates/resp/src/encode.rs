@@ -19,7 +19,7 @@ use crate::style::ModuleStyle;
 /// [`Reply::bulk_shared`] copies a string that has fewer bytes than this.
 const MIN_SHARED_BYTES: usize = 16 << 10;
 /// A growing reply is measured each time it passes a multiple of this many bytes.
-const MEASURING_STEP_BYTES: usize = 1 << 20;
+const MEASURING_STEP_BYTES: usize = request::SMALL_BYTES;
 
 /// The version of the protocol that a client speaks, chosen with HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,6 +79,8 @@ pub struct Reply {
     unchecked: usize,
     /// See [`Reply::measure`].
     max_measured_bytes: Option<usize>,
+    /// While this is set, a lack of room in the reserve does not refuse the reply. Its size limits still apply.
+    pub ignores_room: bool,
     is_cut: bool,
     /// Set if the reply was cut because memory is short.
     refusal: Option<Refused>,
@@ -104,6 +106,7 @@ impl Reply {
             limit: usize::MAX,
             unchecked: MEASURING_STEP_BYTES,
             max_measured_bytes: None,
+            ignores_room: false,
             refusal: None,
             is_cut: false,
         }
@@ -137,7 +140,7 @@ impl Reply {
     /// must have happened after `mark`.
     pub fn abandon(&mut self, mark: ReplyMark) {
         self.truncate_to(mark);
-        self.buf.shrink_to(MEASURING_STEP_BYTES / 16);
+        self.buf.shrink_to(MEASURING_STEP_BYTES / 4);
         self.is_cut = false;
         self.set_limit(self.limit);
     }
@@ -176,6 +179,7 @@ impl Reply {
                     true => Some(Refused {
                         limit_bytes: max_bytes as u64,
                     }),
+                    false if self.ignores_room => None,
                     // Shared strings are copied too if the socket does not accept them.
                     false => request::check(size - self.buf.len()).err(),
                 });

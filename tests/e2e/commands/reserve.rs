@@ -328,3 +328,41 @@ fn a_thread_keeps_no_buffers_of_large_scripts() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_full_reserve_refuses_large_reads_and_loses_no_pop() -> Result<()> {
+    let servers = crowded(Layout::Single)?;
+    let client = &mut servers.connect()?;
+    let member = format!("#{}", "x".repeat(1000));
+    run(client, &words("SADD set", &member, 2500))?;
+    run(client, &words("ZADD zset", &format!("# {member}"), 2500))?;
+    // Without a limit on the data, it can take the reserve.
+    run(client, &words("CONFIG SET maxmemory 0", "", 0))?;
+    let mut keys = 0..10_000;
+    let mut fill_until_refused = |client: &mut Client, read: &str| {
+        while !client.command(read)?.is_error() {
+            ensure!(!keys.is_empty(), "{read} is never refused");
+            for key in keys.by_ref().take(20) {
+                run(
+                    client,
+                    &words(&format!("SET {{filler}}{key}"), &"x".repeat(100_000), 1),
+                )?;
+            }
+        }
+        Ok(())
+    };
+    for (pop, count) in [
+        ("SPOP set 2400", "SCARD set"),
+        ("ZPOPMIN zset 2400", "ZCARD zset"),
+    ] {
+        fill_until_refused(client, "MGET 0 0")?;
+        let (before, reply) = (client.command(count)?, client.command(pop)?);
+        ensure!(
+            !reply.is_error() || client.command(count)? == before,
+            "{pop}: {reply:?}"
+        );
+    }
+    fill_until_refused(client, "GET 0")?;
+    servers.assert_unharmed()
+}

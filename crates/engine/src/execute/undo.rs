@@ -90,7 +90,7 @@ pub(crate) fn restore(w: &mut Worker, locked: &mut Locked<'_>) {
 }
 
 /// Starts a journal for a single command whose reply might turn out too large after it has removed the data. Returns `true`
-/// if it has. The caller must then end the journal.
+/// if it has. The caller must then end the journal. Otherwise the reply ignores the room, until the caller resets that.
 #[inline]
 pub(super) fn begin_if_reply_may_fail(w: &mut Worker, locked: &Locked<'_>, db: u32) -> bool {
     /// A reply can be this many times as large as the value that it comes from.
@@ -109,6 +109,7 @@ pub(super) fn begin_if_reply_may_fail(w: &mut Worker, locked: &Locked<'_>, db: u
     if may_fail {
         w.command.effects.journal.begin();
     }
+    w.reply.ignores_room = !may_fail;
     may_fail
 }
 
