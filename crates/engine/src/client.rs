@@ -194,6 +194,8 @@ pub struct Client {
     pub interest_mem: AtomicUsize,
     /// Memory of forwarded requests and their replies, in bytes.
     pub relay_mem: AtomicUsize,
+    /// The size of `names` after the last call of [`Self::change_names`].
+    names_mem: AtomicUsize,
     /// Number of its Pub/Sub messages that are on their way to the node that publishes them.
     pub unconfirmed_messages: AtomicU32,
     /// Memory use as last counted by [`crate::client_memory`], in bytes.
@@ -278,6 +280,7 @@ impl Client {
             shard_channels: AtomicUsize::new(0),
             interest_mem: AtomicUsize::new(0),
             relay_mem: AtomicUsize::new(0),
+            names_mem: AtomicUsize::new(0),
             unconfirmed_messages: AtomicU32::new(0),
             counted_memory: AtomicUsize::new(0),
             redirect: AtomicU64::new(0),
@@ -310,7 +313,7 @@ impl Client {
 
     /// Sets the account that the client is logged in as.
     pub fn set_account(&self, account: Arc<Account>) {
-        self.names.lock().user = String::from_utf8_lossy(account.name()).into_owned();
+        self.change_names(|names| names.user = String::from_utf8_lossy(account.name()).into_owned());
         *self.account.lock() = Some(account);
         *self.password.lock() = None;
     }
@@ -406,13 +409,23 @@ impl Client {
     /// Returns the connection's memory use in bytes: partial input, pending output, queued commands, names, and the
     /// structs themselves. The worker's shared buffers are not included.
     pub fn memory(&self) -> usize {
-        size_of::<Self>() + CONNECTION_BYTES + self.buffers() + self.mail_len() + self.names.lock().memory()
+        size_of::<Self>() + CONNECTION_BYTES + self.buffers() + self.mail_len()
     }
 
-    /// Returns the bytes of input, output and [state](Self::state_bytes) that the connection holds.
+    /// Changes the names, and counts their memory.
+    pub fn change_names(&self, change: impl FnOnce(&mut Names)) {
+        let mut names = self.names.lock();
+        change(&mut names);
+        self.names_mem.store(names.memory(), Ordering::Relaxed);
+    }
+
+    /// Returns the bytes of input, output, names and [state](Self::state_bytes) that the connection holds.
     #[inline]
     pub fn buffers(&self) -> usize {
-        self.query_buffer.load(Ordering::Relaxed) + self.output.load(Ordering::Relaxed) + self.state_bytes()
+        self.query_buffer.load(Ordering::Relaxed)
+            + self.output.load(Ordering::Relaxed)
+            + self.names_mem.load(Ordering::Relaxed)
+            + self.state_bytes()
     }
 
     /// Returns the bytes of queued commands, watched keys, subscriptions, tracked prefixes, fieldsets and forwarded requests.

@@ -163,13 +163,11 @@ impl Profile<'_> {
             ModuleStyle::Redis
         };
         session.replies = Replies::On;
-        let mut names = client.names.lock();
-        (names.name, names.lib_name, names.lib_ver) = (
-            self.name.to_owned(),
-            self.lib_name.to_owned(),
-            self.lib_ver.to_owned(),
-        );
-        drop(names);
+        client.change_names(|names| {
+            names.name = self.name.to_owned();
+            names.lib_name = self.lib_name.to_owned();
+            names.lib_ver = self.lib_ver.to_owned();
+        });
         client.set_flag(COPIED_FLAGS & !self.flags, false);
         client.set_flag(COPIED_FLAGS & self.flags, true);
         client.capabilities.store(self.capabilities, Ordering::Relaxed);

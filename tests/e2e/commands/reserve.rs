@@ -226,7 +226,11 @@ fn many_large_requests_that_have_not_run_stay_within_a_container() -> Result<()>
         "*3\r\n$6\r\nLPUSHX\r\n$1\r\nl\r\n$5000000\r\n{}\r\n",
         "x".repeat(5_000_000)
     );
-    for (request, count) in [(incomplete, 15), (waiting, 70)] {
+    let name = format!(
+        "*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$60000\r\n{}\r\n",
+        "x".repeat(60_000)
+    );
+    for (request, count) in [(name, 800), (incomplete, 15), (waiting, 70)] {
         let admin = &mut servers.connect()?;
         let evicted = number(admin, "stats", "evicted_clients")?;
         let mut clients = (0..count)

@@ -206,7 +206,8 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         ));
     }
     if let Some(name) = name {
-        call.session.client.names.lock().name = client_name(name)?;
+        let name = client_name(name)?;
+        call.session.client.change_names(|names| names.name = name);
     }
     if proto != call.session.proto {
         call.deliver_mail(call.w.reply.len());
@@ -277,7 +278,7 @@ fn reset(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     session.discard_fieldsets();
     session.db = 0;
     session.client.db.store(0, Ordering::Relaxed);
-    session.client.names.lock().name.clear();
+    session.client.change_names(|names| names.name = String::new());
     session.client.set_flag(
         flag::NO_EVICT
             | flag::NO_TOUCH

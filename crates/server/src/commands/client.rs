@@ -359,7 +359,7 @@ fn getname(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 fn setname(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let name = client_name(args.get(2))?;
-    call.session.client.names.lock().name = name;
+    call.session.client.change_names(|names| names.name = name);
     call.ok()
 }
 
@@ -380,13 +380,10 @@ fn setinfo(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         call.session.library_style = holdfast_resp::ModuleStyle::of_library(&text);
         call.w.reply.library_style = call.session.library_style;
     }
-    let mut names = call.session.client.names.lock();
-    *if is_name {
-        &mut names.lib_name
-    } else {
-        &mut names.lib_ver
-    } = text;
-    drop(names);
+    call.session.client.change_names(|names| match is_name {
+        true => names.lib_name = text,
+        false => names.lib_ver = text,
+    });
     call.ok()
 }
 

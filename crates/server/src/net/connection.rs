@@ -136,7 +136,9 @@ impl Connection {
     /// Logs this connection in as `account`, which the admin port has already authenticated. Returns `false` if the
     /// account was deleted in the meantime.
     pub fn log_in_console(&mut self, account: Arc<holdfast_acl::Account>) -> bool {
-        self.session.client.names.lock().name = "holdfast-console".to_owned();
+        self.session
+            .client
+            .change_names(|names| names.name = "holdfast-console".to_owned());
         self.session.log_in(account)
     }
 
