@@ -70,7 +70,17 @@ impl fmt::Debug for Vm {
 
 /// A compiled script.
 #[derive(Clone, Debug)]
-pub struct Compiled(Function);
+pub struct Compiled {
+    function: Function,
+    bytes: usize,
+}
+
+impl Compiled {
+    /// Returns by how many bytes the compilation has enlarged the Lua state.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
 
 /// The keys and other arguments for one run, from [`Vm::arguments`].
 #[derive(Debug)]
@@ -161,7 +171,10 @@ impl Vm {
     /// # Errors
     /// Returns Lua's error message if compilation fails.
     pub fn compile(&self, body: &[u8]) -> Result<Compiled, String> {
-        self.compile_in(&self.env, "@user_script", body).map(Compiled)
+        let before = self.used_memory();
+        let function = self.compile_in(&self.env, "@user_script", body)?;
+        let bytes = self.used_memory().saturating_sub(before);
+        Ok(Compiled { function, bytes })
     }
 
     fn compile_in(&self, env: &Table, name: &str, body: &[u8]) -> Result<Function, String> {
@@ -213,7 +226,7 @@ impl Vm {
         memory_limit: usize,
         host: &mut dyn Host,
     ) -> Result<ScriptReturn, ScriptError> {
-        self.enter(&self.run, &script.0, arguments, memory_limit, host)
+        self.enter(&self.run, &script.function, arguments, memory_limit, host)
     }
 
     /// Runs a library function by its case-insensitive name. Returns `None` if there is no such function.

@@ -370,3 +370,26 @@ fn a_full_reserve_refuses_large_reads_and_loses_no_pop() -> Result<()> {
     fill_until_refused(client, "GET 0")?;
     servers.assert_unharmed()
 }
+
+#[test]
+#[ignore = "needs root"]
+fn compiled_code_stays_within_a_container() -> Result<()> {
+    let servers = crowded(Layout::Single)?;
+    let source = |count| format!("local function f() {} end ", "a=function()end ".repeat(count));
+    assert_refused(
+        &servers,
+        &eval(&source(250_000).repeat(3), "0"),
+        "beside maxmemory",
+    )?;
+    let library = format!(
+        "#!lua name=large\n{} redis.register_function('f', f)",
+        source(20_000)
+    );
+    assert_refused(
+        &servers,
+        &["FUNCTION", "LOAD", &library],
+        "reserve-shares scripts",
+    )?;
+    servers.call_at_once(|client| eval(&source(60_000 + client), "0"))?;
+    servers.assert_unharmed()
+}

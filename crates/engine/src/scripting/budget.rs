@@ -5,6 +5,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_base_memory::request::{self, Refused};
 use holdfast_base_memory::reserve;
 
 use crate::Engine;
@@ -19,6 +20,13 @@ const MAX_AUTOMATIC_BYTES: u64 = 1 << 30;
 pub(super) fn limit(engine: &Engine) -> usize {
     let bytes = engine.share_up_to(Share::Scripts, MAX_AUTOMATIC_BYTES);
     bytes.max(MIN_BYTES) as usize
+}
+
+/// Checks that the reserve has room to compile `source`.
+pub(super) fn room_to_compile(source: &[u8]) -> Result<(), Refused> {
+    /// A source of empty functions takes 17 times its size, and Lua's arrays grow by doubling.
+    const MAX_EXPANSION: usize = 32;
+    request::check(source.len() * MAX_EXPANSION)
 }
 
 /// The memory of all running scripts.

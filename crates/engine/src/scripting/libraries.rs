@@ -33,6 +33,8 @@ pub struct Library {
     pub code: Vec<u8>,
     /// The functions, in registration order.
     pub functions: Vec<Arc<Function>>,
+    /// What the library takes in each thread's Lua state.
+    pub(super) lua_bytes: usize,
     /// The source is saved, so it counts as data.
     pub(super) _counted: DataBytes,
 }

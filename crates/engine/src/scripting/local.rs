@@ -8,18 +8,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use holdfast_base_memory::reserve;
 use holdfast_resp::{Proto, Reply};
 use holdfast_scripting::{Compiled, Vm, VmOptions};
 
-use super::Scripts;
 use super::cache::{Script, Sha};
 use super::libraries::LibrarySet;
+use super::{Scripts, budget};
 use crate::REDIS_VERSION;
 
 /// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
 const MAX_COMPILED_SCRIPTS: usize = 1024;
-/// Maximum total source length of a thread's compiled scripts, in bytes. A single script may be longer.
-const MAX_COMPILED_BYTES: usize = 4 << 20;
+/// Maximum memory of a thread's compiled scripts, in bytes. A larger script is compiled for each run.
+const MAX_COMPILED_BYTES: usize = 8 << 20;
 /// The buffer `Local::reply` is freed after use if it is larger than this many bytes.
 const MAX_KEPT_REPLY_BYTES: usize = 128 << 10;
 
@@ -143,11 +144,32 @@ impl Local {
         self.by_sha.get(sha).filter(|l| l.script.is_alive())
     }
 
+    /// Compiles a script, and caches the result.
+    ///
+    /// # Errors
+    /// Returns an error reply if the source is invalid, or needs too much memory.
+    pub fn compile(&mut self, script: Arc<Script>) -> Result<Rc<CompiledScript>, String> {
+        budget::room_to_compile(script.body()).map_err(|refused| refused.to_string())?;
+        let code = self
+            .vm
+            .compile(script.body())
+            .map_err(|text| format!("ERR Error compiling script (new function): {text}"))?;
+        let loaded = Rc::new(CompiledScript { script, code });
+        self.keep(&loaded);
+        Ok(loaded)
+    }
+
     /// Caches a script's compiled code.
     pub fn keep(&mut self, loaded: &Rc<CompiledScript>) {
-        let bytes = loaded.script.source.len();
-        self.compiled_bytes += bytes;
-        if self.by_sha.len() >= MAX_COMPILED_SCRIPTS || self.compiled_bytes > MAX_COMPILED_BYTES {
+        let bytes = loaded.code.bytes().max(loaded.script.source.len());
+        let max_bytes = reserve::scaled(MAX_COMPILED_BYTES);
+        if bytes > max_bytes {
+            return;
+        }
+        if !self.by_sha.contains_key(&loaded.script.sha) {
+            self.compiled_bytes += bytes;
+        }
+        if self.by_sha.len() >= MAX_COMPILED_SCRIPTS || self.compiled_bytes > max_bytes {
             self.compiled_bytes = bytes;
             self.by_sha.clear();
             self.by_source.clear();

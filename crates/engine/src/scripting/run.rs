@@ -441,7 +441,19 @@ pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError
 /// # Errors
 /// Returns an error if the code is not a valid library, or exceeds `reserve-shares scripts`.
 pub fn read_new_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
-    read_library_within(engine, code, budget::limit(engine))
+    budget::room_to_compile(code).map_err(ServerError::new)?;
+    let (limit, threads) = (budget::limit(engine), engine.rows.io_threads);
+    let library = read_library_within(engine, code, limit)?;
+    let loaded = engine.scripts.libraries.get();
+    let others = loaded.iter().filter(|other| other.name != library.name);
+    let bytes = library.lua_bytes + others.map(|other| other.lua_bytes).sum::<usize>();
+    if bytes * threads > limit {
+        return Err(ServerError(format!(
+            "ERR the libraries would take {bytes} bytes on each of {threads} threads, but 'reserve-shares scripts' is {limit} \
+             bytes. Delete a library, or raise that share"
+        )));
+    }
+    Ok(library)
 }
 
 fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Library, ServerError> {
@@ -450,7 +462,10 @@ fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Lib
         .name
         .to_vec();
     let local = Local::take(&engine.scripts).map_err(ServerError)?;
+    let before = local.vm.used_memory();
     let registered = load(&local, code, false, limit);
+    local.vm.collect_large_garbage();
+    let lua_bytes = local.vm.used_memory().saturating_sub(before);
     local.give_back();
     let function = |Registered {
                         name,
@@ -469,6 +484,7 @@ fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Lib
     Ok(Library {
         name,
         code: code.to_vec(),
+        lua_bytes,
         _counted: DataBytes::new(code.len()),
         functions: registered.into_iter().map(function).collect(),
     })

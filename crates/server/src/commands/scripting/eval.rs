@@ -222,8 +222,8 @@ pub(super) fn load(
     let (cache, budget) = (&server.engine.scripts.cache, server.engine.cache_budget());
     let script = cache.insert(Arc::clone(&loaded.script), stays, steady_ms, budget).ok_or_else(|| {
         ServerError(format!(
-            "OOM loaded scripts may take {budget} bytes, an eighth of maxmemory or of the machine's memory. Run SCRIPT \
-             FLUSH, or raise maxmemory"
+            "OOM loaded scripts may take {budget} bytes, their share of the memory beside maxmemory. Run SCRIPT \
+             FLUSH, or give the server more memory"
         ))
     })?;
     let loaded = Rc::new(CompiledScript {
@@ -235,11 +235,5 @@ pub(super) fn load(
 }
 
 fn compile(local: &mut Local, script: Arc<Script>) -> Result<Rc<CompiledScript>, ServerError> {
-    let code = local
-        .vm
-        .compile(script.body())
-        .map_err(|text| ServerError(format!("ERR Error compiling script (new function): {text}")))?;
-    let loaded = Rc::new(CompiledScript { script, code });
-    local.keep(&loaded);
-    Ok(loaded)
+    local.compile(script).map_err(ServerError)
 }
