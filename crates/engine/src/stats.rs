@@ -94,7 +94,7 @@ pub struct CommandRow {
     rejected: AtomicU64,
     failed: AtomicU64,
     nanos: AtomicU64,
-    /// The latency histogram, allocated on the first sample.
+    /// The latency histogram, if the thread runs this command often. See [`Stats::note_call`].
     times: OnceLock<Box<Histogram>>,
 }
 
@@ -112,20 +112,17 @@ pub struct CommandTotal {
 }
 
 impl CommandRow {
-    /// Records one execution and its duration in ns. If `tracked` is set, also updates the histogram.
+    /// Records one execution and its duration in ns, without a histogram.
     #[inline(always)]
-    pub fn call(&self, failed: bool, nanos: u64, tracked: bool) {
+    pub fn call(&self, failed: bool, nanos: u64) {
         bump(&self.calls, 1);
         bump(&self.nanos, nanos);
         if failed {
             bump(&self.failed, 1);
         }
-        if tracked {
-            self.times.get_or_init(Box::default).record(nanos);
-        }
     }
 
-    /// Records that a call replied with an error, if [`Self::call`] does not know that.
+    /// Records that a call replied with an error, if [`Stats::note_call`] does not know that.
     pub fn fail(&self) {
         bump(&self.failed, 1);
     }
@@ -155,12 +152,19 @@ const MAX_ERROR_CODES: usize = 128;
 /// An error has a code of its own only if a space follows within this many bytes. Otherwise it counts as `ERR`.
 const MAX_ERROR_CODE_BYTES: usize = 31;
 
+/// A thread asks for its own histogram of a command after this many calls.
+const CALLS_FOR_OWN_HISTOGRAM: u64 = 256;
+/// Maximum number of histograms of one thread. Each takes 16 KiB, and there are hundreds of commands.
+const MAX_OWN_HISTOGRAMS: usize = 32;
+
 /// The statistics of all threads.
 #[derive(Debug)]
 pub struct Stats {
     rows: Box<[Row]>,
     /// A thread's counters are created by its first command, because most of the threads never run one.
     commands: Box<[OnceLock<Vec<CommandRow>>]>,
+    /// The histogram of each command for the threads that have none of their own.
+    shared_times: OnceLock<Vec<OnceLock<Box<Histogram>>>>,
     errors: Box<[Errors]>,
     /// The index of an additional row for blocked commands, which any thread may end. The lock keeps them from updating
     /// the row at the same time.
@@ -189,6 +193,7 @@ impl Stats {
         Self {
             rows: (0..=rows).map(|_| Row::default()).collect(),
             commands: (0..=rows).map(|_| OnceLock::new()).collect(),
+            shared_times: OnceLock::new(),
             errors: (0..=rows).map(|_| Errors::default()).collect(),
             unblocked_row: Mutex::new(rows),
             errors_off: AtomicBool::new(false),
@@ -218,13 +223,55 @@ impl Stats {
         &self.commands[row].get_or_init(create)[id]
     }
 
+    /// Records one execution of command `id` by thread `row`, and its duration in ns. If `tracked` is set, also updates a
+    /// histogram: the thread's own for its frequent commands, and a shared one for the others.
+    #[inline(always)]
+    pub fn note_call(&self, row: usize, id: usize, failed: bool, nanos: u64, tracked: bool) {
+        let command = self.command(row, id);
+        command.call(failed, nanos);
+        if tracked {
+            match command.times.get() {
+                Some(own) => own.record(nanos),
+                None => self.record_shared_time(row, id, nanos),
+            }
+        }
+    }
+
+    #[cold]
+    fn record_shared_time(&self, row: usize, id: usize, nanos: u64) {
+        let ids = 0..Registry::get().count();
+        let shared = self
+            .shared_times
+            .get_or_init(|| ids.clone().map(|_| OnceLock::new()).collect());
+        shared[id].get_or_init(Box::default).record_shared(nanos);
+        let command = self.command(row, id);
+        let calls = command.calls.load(Ordering::Relaxed);
+        if calls >= CALLS_FOR_OWN_HISTOGRAM
+            && calls.is_power_of_two()
+            && ids.filter_map(|id| self.command(row, id).times.get()).count() < MAX_OWN_HISTOGRAMS
+        {
+            command.times.get_or_init(Box::default);
+        }
+    }
+
+    /// Returns all histograms of command `id`.
+    fn histograms(&self, id: usize) -> impl Iterator<Item = &Histogram> {
+        let own = self.command_rows().map(move |row| &row[id].times);
+        let shared = self.shared_times.get().map(|all| &all[id]);
+        own.chain(shared).filter_map(|times| Some(&**times.get()?))
+    }
+
+    fn all_histograms(&self) -> impl Iterator<Item = &Histogram> {
+        (0..self.shared_times.get().map_or(0, Vec::len)).flat_map(|id| self.histograms(id))
+    }
+
     /// Records the end of a blocked command that is answered without running again. `error` is its error reply, if any.
     /// A server command's call was already counted when its handler returned.
     pub(crate) fn note_unblocked(&self, entry: &CommandEntry, error: Option<&[u8]>) {
         let row = self.unblocked_row.lock();
         let command = self.command(*row, entry.id);
         if matches!(entry.run, Run::Data(_)) {
-            command.call(false, 0, false);
+            command.call(false, 0);
         }
         if let Some(text) = error {
             command.fail();
@@ -260,16 +307,14 @@ impl Stats {
     /// Returns a command's latency distribution over all threads.
     pub fn times(&self, id: usize) -> Distribution {
         let mut sum = Distribution::default();
-        let rows = self.command_rows().filter_map(|row| row[id].times.get());
-        rows.for_each(|times| sum.add(times));
+        self.histograms(id).for_each(|times| sum.add(times));
         sum
     }
 
     /// Returns the latency distribution of all commands together.
     pub fn all_times(&self) -> Distribution {
         let mut sum = Distribution::default();
-        let rows = self.command_rows().flatten().filter_map(|row| row.times.get());
-        rows.for_each(|times| sum.add(times));
+        self.all_histograms().for_each(|times| sum.add(times));
         sum
     }
 
@@ -362,8 +407,7 @@ impl Stats {
         for cell in cells.chain([&self.expire_us, &self.expire_caps, &self.exceeded_ms]) {
             cell.store(0, Ordering::Relaxed);
         }
-        let times = self.command_rows().flatten().filter_map(|row| row.times.get());
-        times.for_each(|times| times.clear());
+        self.all_histograms().for_each(Histogram::clear);
         self.errors.iter().for_each(|errors| errors.lock().clear());
         self.errors_off.store(false, Ordering::Relaxed);
     }

@@ -393,3 +393,23 @@ fn compiled_code_stays_within_a_container() -> Result<()> {
     servers.call_at_once(|client| eval(&source(60_000 + client), "0"))?;
     servers.assert_unharmed()
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_command_leaves_no_memory_on_each_thread() -> Result<()> {
+    let servers = Contained::start_for(Layout::Single, CROWD)?;
+    let mut clients = (0..CROWD)
+        .map(|_| servers.connect())
+        .collect::<Result<Vec<_>>>()?;
+    let mut used_after = |names: &str| {
+        for (client, name) in (0..CROWD).flat_map(|client| names.split(' ').map(move |name| (client, name))) {
+            run(&mut clients[client], &words(name, "key", 1))?;
+        }
+        number(&mut clients[0], "memory", "used_memory")
+    };
+    let before = used_after("GET")?;
+    let after =
+        used_after("TTL PTTL TYPE DEL EXISTS STRLEN LLEN HLEN XLEN SCARD ZCARD HKEYS HVALS LPOP RPOP SPOP")?;
+    ensure!(after < before + 4_000_000, "{before} to {after} bytes");
+    Ok(())
+}

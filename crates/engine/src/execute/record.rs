@@ -71,8 +71,9 @@ pub fn end(w: &mut Worker, began: CommandStart, ended: &CommandEnd<'_>) {
     let now = w.meter.clock.ticks();
     let nanos = w.meter.clock.nanos(began.ticks, now);
     w.meter.mark = now;
-    let row = w.engine.stats.command(w.id, ended.entry.id);
-    row.call(ended.failed, nanos, w.meter.tracking);
+    w.engine
+        .stats
+        .note_call(w.id, ended.entry.id, ended.failed, nanos, w.meter.tracking);
     let reply = w.reply.len().saturating_sub(began.reply);
     if nanos >= w.meter.notice_ns
         || reply >= w.meter.notice_reply

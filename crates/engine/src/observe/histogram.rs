@@ -5,7 +5,7 @@
 //! width           1 ns         2 ns         4 ns         8 ns     64 buckets for each doubling: 1.6 % at most
 //! ```
 //!
-//! One thread writes and any thread may read, so plain loads and stores are enough. The usual crate (`hdrhistogram`)
+//! A busy histogram has one writer, so plain loads and stores are enough. The usual crate (`hdrhistogram`)
 //! would need a lock for each command.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ const BITS: u32 = 6;
 const END_BITS: u32 = 37;
 const BUCKETS: usize = ((END_BITS - BITS) as usize + 1) << BITS;
 
-/// One thread's latency histogram for a command.
+/// A latency histogram for a command.
 #[derive(Debug)]
 pub struct Histogram([AtomicU64; BUCKETS]);
 
@@ -32,6 +32,11 @@ impl Histogram {
     pub fn record(&self, nanos: u64) {
         let count = &self.0[bucket_of(nanos)];
         count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
+    }
+
+    /// Records one duration in a histogram that has no owning thread.
+    pub fn record_shared(&self, nanos: u64) {
+        self.0[bucket_of(nanos)].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Resets all counts.

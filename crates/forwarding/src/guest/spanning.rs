@@ -198,10 +198,7 @@ impl Guest {
         let queue = session.multi.take().filter(|_| is_exec).map(|multi| multi.queue);
         if is_exec {
             w.reply.array(done.replies.len());
-            w.engine
-                .stats
-                .command(w.id, spanning.entry.id)
-                .call(false, 0, false);
+            w.engine.stats.command(w.id, spanning.entry.id).call(false, 0);
         }
         for (at, reply) in done.replies.iter().enumerate() {
             match (reply, queue.as_ref().and_then(|queue| queue.get(at))) {

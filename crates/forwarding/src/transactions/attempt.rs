@@ -250,7 +250,7 @@ impl<'a> Attempt<'a> {
         let message = OutgoingMessage::new(frame.arg(1), frame.arg(2), entry.is(Flags::SHARDED_PUBSUB));
         // Every subscriber has a session on each primary.
         let receivers = with_worker(|w| {
-            w.engine.stats.command(w.id, entry.id).call(false, 0, false);
+            w.engine.stats.command(w.id, entry.id).call(false, 0);
             let monitors = &w.engine.observe.monitors;
             if monitors.any() {
                 monitors.tell(MonitorSource::Script, db, frame, Secrets::None);
