@@ -30,7 +30,7 @@ RUN find . -path './crates/*.rs' -exec touch {} + && eval "${BUILD_COMMAND}"
 FROM ${RUNTIME_IMAGE}
 # Backups to S3 need the CA certificates.
 ARG EXTRA_PACKAGES=ca-certificates
-# In docker-compose.yml, the failover profile needs haproxy, and the Sentinel profile needs socat.
+# In docker-compose.yml, the proxies need haproxy and socat, and the Sentinel profile needs socat.
 # The user has the same ID as in the official images, so that their volumes keep working.
 # Debian's /etc/redis is readable only by the user's previous ID, but people mount their configuration there.
 RUN set -eu; \

@@ -1,17 +1,17 @@
 # Four setups for development, each usable from the host and from containers. See docs/guide/install.md.
 #
-#   docker compose up                       redis-cli; console at http://localhost:9121
-#   docker compose --profile failover up    redis-cli -p 6400; console at http://localhost:9011
-#   docker compose --profile cluster up     redis-cli -c -p 7001, or redis-cli -p 6401; console at http://localhost:9001
-#   docker compose --profile sentinel up    redis-cli -p 26380 sentinel get-master-addr-by-name mymaster
+#   single     redis-cli; console at http://localhost:9121
+#   failover   redis-cli -p 6400; console at http://localhost:9011
+#   cluster    redis-cli -p 6401, or redis-cli -c -p 7001; console at http://localhost:9001
+#   sentinel   redis-cli -p 26380 sentinel get-master-addr-by-name mymaster
 #
-# Add `--scale extra=6` to grow the cluster from three shards to six. See docs/operations/scaling.md.
-#
-# The file .env selects the profile `single` if the command names none.
+# The file .env selects the profile and holds the settings. The folder `secrets` holds the password and the certificates.
+# .env can also have these variables:
 #
 # HOLDFAST_IMAGE        local image to run; built from the Dockerfile if it does not exist
 # HOLDFAST_BUS_SECRET   shared secret for the cluster bus; without it, any container on the network can use the bus
-# HOLDFAST_EXTRA_FLAGS  more options for the servers, except in the sentinel profile, such as `--value-compression yes`
+# SECRETS_DIR           another folder in place of `secrets`
+# CHECK_TIMEOUT_S       how long `up` waits for a cluster that neither serves nor loads data
 # FAILOVER_TIME_MS      cluster-failover-time; raise it on a very busy machine
 # PRIMARY_WAIT_TIME_MS  cluster-primary-wait-time of the cluster profile; raise it if its containers start slowly
 # FAILOVER_REPLICAS     2, or 1 to leave one node of the failover profile as a voter without data
@@ -29,14 +29,44 @@ x-common: &common
   restart: unless-stopped
   stop_grace_period: 1m
 
-# A replica is healthy once it can take over.
-x-node-health: &node-health
-  test: redis-cli cluster info | grep -c -e cluster_state:ok -e cluster_catching_up:0 | grep -x 2
+x-secrets: &secrets ${SECRETS_DIR:-./secrets}:/secrets:ro
+
+x-environment: &environment
+  HOLDFAST_TLS: ${HOLDFAST_TLS:-off}
+  # The container's own copy of secrets/password. It is empty if there is no password.
+  HOLDFAST_PASSWORD_FILE: /etc/holdfast/secret/password
+
+x-clustered: &clustered
+  <<: *common
+  entrypoint: [compose-node, start-member]
+  healthcheck:
+    test: compose-node health
+
+# Every `up` runs this check again, and fails with it. Its log says what to do.
+x-check: &check
+  <<: *common
+  restart: "no"
+  stop_signal: SIGKILL
+  entrypoint: [compose-check]
+  environment:
+    <<: *environment
+    CHECK_TIMEOUT_S: ${CHECK_TIMEOUT_S:-60}
+  volumes: [*secrets]
+  healthcheck: { disable: true }
+
+# The one address of a profile. It only picks a node; any node can serve any request.
+x-proxy: &proxy
+  <<: *common
+  user: redis
+  entrypoint: [compose-proxy]
+  healthcheck:
+    test: compose-proxy --health
 
 x-failover-node: &failover-node
-  <<: *common
+  <<: *clustered
   profiles: [failover]
   environment:
+    <<: *environment
     HOLDFAST_BUS_SECRET: ${HOLDFAST_BUS_SECRET:-}
     HOLDFAST_EXTRA_FLAGS: >-
       --appendonly yes
@@ -51,14 +81,13 @@ x-failover-node: &failover-node
       --cluster-rejoin-on-restart yes
       --cluster-replicas-per-primary ${FAILOVER_REPLICAS:-2}
       --shutdown-on-sigterm failover
-      --standalone-port 6380
       ${HOLDFAST_EXTRA_FLAGS:-}
-  healthcheck: *node-health
 
 x-node: &node
-  <<: *common
+  <<: *clustered
   profiles: [cluster]
   environment:
+    <<: *environment
     HOLDFAST_BUS_SECRET: ${HOLDFAST_BUS_SECRET:-}
     # The host is redirected to published ports. Containers are redirected to container addresses.
     HOLDFAST_EXTRA_FLAGS: >-
@@ -76,9 +105,7 @@ x-node: &node
       --cluster-rejoin-on-restart yes
       --shutdown-on-sigterm failover
       --cluster-announce-client-external-only yes
-      --standalone-port 6380
       ${HOLDFAST_EXTRA_FLAGS:-}
-  healthcheck: *node-health
 
 x-member: &member
   <<: *common
@@ -99,39 +126,56 @@ services:
     <<: *common
     profiles: [single]
     build: *build
+    entrypoint: [compose-node, start]
     command: --appendonly yes --backup-destination /backups --admin-port 9121 --admin-bind 0.0.0.0 --admin-hosts holdfast
     environment:
+      <<: *environment
       HOLDFAST_EXTRA_FLAGS: ${HOLDFAST_EXTRA_FLAGS:-}
-    ports: ["127.0.0.1:${SINGLE_PORT:-6379}:6379", "127.0.0.1:${SINGLE_ADMIN_PORT:-9121}:9121"]
-    volumes: ["holdfast:/data", "single-backups:/backups"]
+    ports:
+      - 127.0.0.1:${SINGLE_PORT:-6379}:6379
+      - 127.0.0.1:${SINGLE_TLS_PORT:-6479}:6479
+      - 127.0.0.1:${SINGLE_ADMIN_PORT:-9121}:9121
+    volumes: ["holdfast:/data", "single-backups:/backups", *secrets]
 
-  # The one address of the failover profile. It only picks a node; any node can serve any request.
   failover:
-    <<: *common
+    <<: *proxy
     profiles: [failover]
-    depends_on: [failover-1, failover-2, failover-3]
-    user: redis
-    entrypoint: [compose-proxy, failover-1, failover-2, failover-3]
-    ports: ["127.0.0.1:${FAILOVER_PORT:-6400}:6379"]
-    healthcheck:
-      test: redis-cli ping | grep -x PONG
+    command: &failover-nodes [failover-1, failover-2, failover-3]
+    depends_on: { failover-check: { condition: service_completed_successfully } }
+    ports: ["127.0.0.1:${FAILOVER_PORT:-6400}:6379", "127.0.0.1:${FAILOVER_TLS_PORT:-6500}:6479"]
+  failover-check:
+    <<: *check
+    profiles: [failover]
+    command: *failover-nodes
+    depends_on: *failover-nodes
   failover-1:
     <<: *failover-node
     command: --cluster-announce-human-nodename failover-1
     build: *build
     ports: ["127.0.0.1:${FAILOVER_1_ADMIN_PORT:-9011}:9121"]
-    volumes: ["failover-1:/data", "failover-backups:/backups"]
+    volumes: ["failover-1:/data", "failover-backups:/backups", *secrets]
   failover-2:
     <<: *failover-node
     command: --cluster-announce-human-nodename failover-2
     ports: ["127.0.0.1:${FAILOVER_2_ADMIN_PORT:-9012}:9121"]
-    volumes: ["failover-2:/data", "failover-backups:/backups"]
+    volumes: ["failover-2:/data", "failover-backups:/backups", *secrets]
   failover-3:
     <<: *failover-node
     command: --cluster-announce-human-nodename failover-3
     ports: ["127.0.0.1:${FAILOVER_3_ADMIN_PORT:-9013}:9121"]
-    volumes: ["failover-3:/data", "failover-backups:/backups"]
+    volumes: ["failover-3:/data", "failover-backups:/backups", *secrets]
 
+  cluster:
+    <<: *proxy
+    profiles: [cluster]
+    command: &nodes [node-1, node-2, node-3, node-4, node-5, node-6]
+    depends_on: { cluster-check: { condition: service_completed_successfully } }
+    ports: ["127.0.0.1:${CLUSTER_PORT:-6401}:6379", "127.0.0.1:${CLUSTER_TLS_PORT:-6501}:6479"]
+  cluster-check:
+    <<: *check
+    profiles: [cluster]
+    command: *nodes
+    depends_on: *nodes
   # The zones and machines are only labels here. They show how a cluster places its copies.
   node-1:
     <<: *node
@@ -139,71 +183,77 @@ services:
     command: >-
       --cluster-announce-human-nodename node-1 --cluster-host-id node-1 --availability-zone zone-1
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_1_PORT:-7001}
+      --cluster-announce-client-tls-port ${NODE_1_TLS_PORT:-7101}
     ports:
       - 127.0.0.1:${NODE_1_PORT:-7001}:6379
-      - 127.0.0.1:${NODE_1_STANDALONE_PORT:-6401}:6380
+      - 127.0.0.1:${NODE_1_TLS_PORT:-7101}:6479
       - 127.0.0.1:${NODE_1_ADMIN_PORT:-9001}:9121
-    volumes: ["node-1:/data", "cluster-backups:/backups"]
+    volumes: ["node-1:/data", "cluster-backups:/backups", *secrets]
   node-2:
     <<: *node
     command: >-
       --cluster-announce-human-nodename node-2 --cluster-host-id node-2 --availability-zone zone-2
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_2_PORT:-7002}
+      --cluster-announce-client-tls-port ${NODE_2_TLS_PORT:-7102}
     ports:
       - 127.0.0.1:${NODE_2_PORT:-7002}:6379
-      - 127.0.0.1:${NODE_2_STANDALONE_PORT:-6402}:6380
+      - 127.0.0.1:${NODE_2_TLS_PORT:-7102}:6479
       - 127.0.0.1:${NODE_2_ADMIN_PORT:-9002}:9121
-    volumes: ["node-2:/data", "cluster-backups:/backups"]
+    volumes: ["node-2:/data", "cluster-backups:/backups", *secrets]
   node-3:
     <<: *node
     command: >-
       --cluster-announce-human-nodename node-3 --cluster-host-id node-3 --availability-zone zone-3
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_3_PORT:-7003}
+      --cluster-announce-client-tls-port ${NODE_3_TLS_PORT:-7103}
     ports:
       - 127.0.0.1:${NODE_3_PORT:-7003}:6379
-      - 127.0.0.1:${NODE_3_STANDALONE_PORT:-6403}:6380
+      - 127.0.0.1:${NODE_3_TLS_PORT:-7103}:6479
       - 127.0.0.1:${NODE_3_ADMIN_PORT:-9003}:9121
-    volumes: ["node-3:/data", "cluster-backups:/backups"]
+    volumes: ["node-3:/data", "cluster-backups:/backups", *secrets]
   node-4:
     <<: *node
     command: >-
       --cluster-announce-human-nodename node-4 --cluster-host-id node-4 --availability-zone zone-1
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_4_PORT:-7004}
+      --cluster-announce-client-tls-port ${NODE_4_TLS_PORT:-7104}
     ports:
       - 127.0.0.1:${NODE_4_PORT:-7004}:6379
-      - 127.0.0.1:${NODE_4_STANDALONE_PORT:-6404}:6380
+      - 127.0.0.1:${NODE_4_TLS_PORT:-7104}:6479
       - 127.0.0.1:${NODE_4_ADMIN_PORT:-9004}:9121
-    volumes: ["node-4:/data", "cluster-backups:/backups"]
+    volumes: ["node-4:/data", "cluster-backups:/backups", *secrets]
   node-5:
     <<: *node
     command: >-
       --cluster-announce-human-nodename node-5 --cluster-host-id node-5 --availability-zone zone-2
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_5_PORT:-7005}
+      --cluster-announce-client-tls-port ${NODE_5_TLS_PORT:-7105}
     ports:
       - 127.0.0.1:${NODE_5_PORT:-7005}:6379
-      - 127.0.0.1:${NODE_5_STANDALONE_PORT:-6405}:6380
+      - 127.0.0.1:${NODE_5_TLS_PORT:-7105}:6479
       - 127.0.0.1:${NODE_5_ADMIN_PORT:-9005}:9121
-    volumes: ["node-5:/data", "cluster-backups:/backups"]
+    volumes: ["node-5:/data", "cluster-backups:/backups", *secrets]
   node-6:
     <<: *node
     command: >-
       --cluster-announce-human-nodename node-6 --cluster-host-id node-6 --availability-zone zone-3
       --cluster-announce-client-ipv4 127.0.0.1 --cluster-announce-client-port ${NODE_6_PORT:-7006}
+      --cluster-announce-client-tls-port ${NODE_6_TLS_PORT:-7106}
     ports:
       - 127.0.0.1:${NODE_6_PORT:-7006}:6379
-      - 127.0.0.1:${NODE_6_STANDALONE_PORT:-6406}:6380
+      - 127.0.0.1:${NODE_6_TLS_PORT:-7106}:6479
       - 127.0.0.1:${NODE_6_ADMIN_PORT:-9006}:9121
-    volumes: ["node-6:/data", "cluster-backups:/backups"]
+    volumes: ["node-6:/data", "cluster-backups:/backups", *secrets]
   # Every two of these nodes form another shard. They have no published ports. When they stop
   # together, they first hand their data to the other nodes, which is why they depend on those.
   extra:
     <<: *node
-    deploy: { replicas: 0 }
-    depends_on: [node-1, node-2, node-3, node-4, node-5, node-6]
+    deploy: { replicas: "${EXTRA_NODES:-0}" }
+    depends_on: *nodes
     entrypoint: [compose-extra-node]
     command: --cluster-drain-on-sigterm yes
     stop_grace_period: 1h
-    volumes: ["extra:/data", "cluster-backups:/backups"]
+    volumes: ["extra:/data", "cluster-backups:/backups", *secrets]
 
   server-1:
     <<: *member

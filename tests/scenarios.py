@@ -1,6 +1,8 @@
 """What tests/compose and tests/kubernetes share: running steps, and the checks after each."""
 
+import bisect
 import functools
+import os
 import subprocess
 import sys
 import time
@@ -32,6 +34,20 @@ def operate(*command):
     return run(*command)
 
 
+def make_certificates(directory):
+    """Runs the commands of the guide, which write to the folder `secrets`."""
+    with open("docs/operations/rollout.md") as page:
+        commands = page.read().split("## Certificates")[1].split("```")[1].removeprefix("sh")
+    os.makedirs(f"{directory}/secrets", exist_ok=True)
+    run("env", "-C", directory, f"HOME={directory}", "sh", "-ec", commands)
+
+
+def refused(advice, *command):
+    """Runs a command that must fail and say what to do."""
+    result = attempt(*command)
+    assert result.returncode != 0 and advice in result.stdout + result.stderr, result
+
+
 def check_shape(status, shard_count):
     """Checks a reply to CLUSTER STATUS, and describes the spread of the memory."""
     nodes = {node["id"]: node for node in status["nodes"]}
@@ -58,14 +74,21 @@ def choose(steps, names):
 
 
 def run_steps(steps, wait_until_healthy, wait_for_writes):
+    """`wait_for_writes` returns the longest time between two writes since the given Unix time, in seconds."""
     for step in steps:
-        start = time.monotonic()
+        start = time.time()
         operator_commands.clear()
         step()
         health = wait_until_healthy()
-        seconds = time.monotonic() - start
-        wait_for_writes()
-        print(f"{step.__name__}: passed in {seconds:.0f} s; {health}; commands: {operator_commands}", flush=True)
+        seconds = time.time() - start
+        pause = wait_for_writes(start)
+        print(f"{step.__name__}: passed in {seconds:.0f} s; {health}; longest pause of writes: {pause:.1f} s; "
+              f"commands: {operator_commands}", flush=True)
+
+
+def longest_pause(times, start):
+    times = times[max(bisect.bisect(times, start) - 1, 0):]
+    return max(later - earlier for earlier, later in zip(times, times[1:]))
 
 
 def verify(redis_cli, numbers):

@@ -5,54 +5,85 @@ Usage: check.py IMAGE [STEP...]
 IMAGE must have the tags `old` and `new`. Without steps, all of STEPS run. A container stands for a machine.
 """
 
+import contextlib
 import itertools
 import json
 import os
+import pathlib
 import socket
+import ssl
 import sys
 import threading
+import time
 
 sys.path.insert(0, "tests")
-from scenarios import SEED, attempt, check_shape, choose, operate, run, run_steps, verify, wait_until
+from scenarios import (SEED, attempt, check_shape, choose, longest_pause, make_certificates, operate, refused, run,
+                       run_steps, verify, wait_until)
 
 IMAGE, *CHOSEN = sys.argv[1:]
-UP = ["docker-compose", "up", "--detach"]
+UP = ["docker-compose", "up", "--detach", "--wait"]
+UPGRADE = "deploy/compose-upgrade"
+SECRETS = pathlib.Path(os.environ["SECRETS_DIR"])
 WRITE_INTERVAL_S = 0.05
-acknowledged, stop = [], threading.Event()
+WRITES_PER_CONNECTION = 20
+client = {"password": "first", "tls": False}
+# The time of each acknowledged write, by its number.
+acknowledged, stop = {}, threading.Event()
 shard_count = 3
 
 
 def choose_ports():
-    names = [f"NODE_{node}{kind}_PORT" for node in range(1, 7) for kind in ("", "_STANDALONE", "_ADMIN")]
+    names = [f"NODE_{node}{kind}_PORT" for node in range(1, 7) for kind in ("", "_TLS", "_ADMIN")]
+    names += ["CLUSTER_PORT", "CLUSTER_TLS_PORT"]
     sockets = {name: socket.create_server(("127.0.0.1", 0)) for name in names}
     for name, listener in sockets.items():
         with listener:
             os.environ[name] = str(listener.getsockname()[1])
 
 
-def cli(node, kind=""):
-    return ["timeout", "300", "redis-cli", "-p", os.environ[f"NODE_{node}{kind}_PORT"]]
+def configure(name, value):
+    operate("sh", "-c", f"echo {name}={value} >> $COMPOSE_ENV_FILES")
+
+
+def scale(extra, *options):
+    configure("EXTRA_NODES", extra)
+    operate(*UP, *options)
+
+
+def port(service):
+    return os.environ[f"{service}{'_TLS' * client['tls']}_PORT"]
+
+
+def cli(service="CLUSTER"):
+    tls = ["--tls", "--cacert", f"{SECRETS}/ca.crt"] * client["tls"]
+    return ["timeout", "300", "redis-cli", "-p", port(service), *tls, "--no-auth-warning", "--user", "default",
+            "--pass", client["password"]]
+
+
+def connect():
+    connection = socket.create_connection(("127.0.0.1", port("CLUSTER")), timeout=10)
+    if client["tls"]:
+        connection = ssl.create_default_context(cafile=SECRETS / "ca.crt").wrap_socket(connection, server_hostname="localhost")
+    connection.sendall(f"AUTH default {client['password']}\r\n".encode())
+    connection.recv(1000)
+    return connection
 
 
 def write():
-    """Turns to the next node after an error."""
-    ports = itertools.cycle(os.environ[f"NODE_{node}_STANDALONE_PORT"] for node in range(1, 7))
+    """Uses the one address. Connects again after an error, and also regularly, to check that logins work."""
     numbers = itertools.count(1)
     while not stop.wait(WRITE_INTERVAL_S):
-        try:
-            with socket.create_connection(("127.0.0.1", next(ports)), timeout=10) as connection:
-                while not stop.wait(WRITE_INTERVAL_S):
-                    number = next(numbers)
-                    connection.sendall(f"MSET written:{number} {number} twin:{number} {number}\r\n".encode())
-                    if connection.recv(1000) != b"+OK\r\n":
-                        break
-                    acknowledged.append(str(number))
-        except OSError:
-            pass
+        with contextlib.suppress(OSError), connect() as connection:
+            for number in itertools.islice(numbers, WRITES_PER_CONNECTION):
+                connection.sendall(f"MSET written:{number} {number} twin:{number} {number}\r\n".encode())
+                if connection.recv(1000) != b"+OK\r\n":
+                    break
+                acknowledged[str(number)] = time.time()
+                stop.wait(WRITE_INTERVAL_S)
 
 
 def status():
-    return json.loads(run(*cli(2), "-e", "CLUSTER", "STATUS"))
+    return json.loads(run(*cli("NODE_2"), "-e", "CLUSTER", "STATUS"))
 
 
 def machines():
@@ -63,35 +94,38 @@ def wait_until_healthy():
     return wait_until("the cluster has its shape", lambda: check_shape(status(), shard_count))
 
 
-def wait_for_writes():
+def wait_for_writes(start=0):
     wanted = len(acknowledged) + 40
     wait_until("writes succeed", lambda: len(acknowledged) >= wanted)
+    return longest_pause(list(acknowledged.values()), start)
 
 
 def install():
-    operate(*UP, "--wait")
+    operate(*UP)
     wait_until_healthy()
-    run(*cli(2, "_STANDALONE"), "--pipe", stdin=SEED)
+    run(*cli(), "--pipe", stdin=SEED)
     writer.start()
 
 
 def grow():
     global shard_count
     shard_count = 6
-    operate(*UP, "--scale", "extra=6")
+    before = set(run("docker-compose", "ps", "--quiet").split())
+    scale(6)
+    assert before < set(run("docker-compose", "ps", "--quiet").split()), "a container was replaced"
 
 
 def shrink():
     global shard_count
     shard_count = 3
-    operate(*UP, "--scale", "extra=0")
+    scale(0)
     assert len(machines()) == 6
 
 
 def rolling_upgrade():
     os.environ["HOLDFAST_IMAGE"] = f"{IMAGE}:new"
-    operate("deploy/compose-upgrade", "cluster")
-    assert set(run("docker-compose", "ps", "--format", "{{.Image}}").split()) == {f"{IMAGE}:new"}
+    operate(UPGRADE)
+    assert set(run("docker-compose", "ps", "--format", "{{.Image}}", *machines()).split()) == {f"{IMAGE}:new"}
 
 
 def destroy(service):
@@ -111,13 +145,13 @@ def lost_volume():
 
 def lost_machine():
     is_forgotten = destroy("node-4")
-    operate(*UP, "--no-deps", "--scale", "extra=1", "extra")
+    scale(1, "--no-deps", "extra")
     wait_until("the old node is forgotten", is_forgotten)
 
 
 def drained_machine():
     """A spare in the same zone takes over."""
-    run(*UP, "--wait", "--scale", "extra=1")
+    scale(1)
     wait_until("there is a spare", lambda: len(machines()) == 7)
     machine = next(name for name in ("extra-1", "node-4") if machines()[name]["role"] != "spare")
     operate("docker-compose", "exec", "-T", "node-2", "holdfast", "cluster", "drain", machine, "--yes")
@@ -126,49 +160,129 @@ def drained_machine():
 
 def upgrade_without_a_node():
     """An upgrade leaves a node alone that was drained and stopped."""
-    run(*UP, "--wait", "--scale", "extra=0")
-    run(*UP, "--wait", "--scale", "extra=1")
+    scale(0)
+    scale(1)
     wait_until("there is a spare", lambda: len(machines()) == 7)
     run("docker-compose", "exec", "-T", "node-2", "holdfast", "cluster", "drain", "node-1", "--yes")
     run("docker-compose", "stop", "node-1")
-    operate("deploy/compose-upgrade", "cluster")
+    operate(UPGRADE)
     assert "node-1" not in run("docker-compose", "ps", "--services")
 
 
 def down_and_up():
-    """A plain `up` starts no extra nodes, so `down` must move their data to the others."""
+    """`up` forgets `--scale`, so `down` must move their data to the others."""
     global shard_count
-    run(*UP, "--scale", "extra=0")
+    scale(0)
     run(*UP, "--scale", "extra=2")
     shard_count = 4
     wait_until_healthy()
     operate("docker-compose", "down")
-    operate(*UP, "--wait")
+    operate(*UP)
     shard_count = 3
 
 
 def shrink_one_by_one():
     global shard_count
-    run(*UP, "--scale", "extra=2")
+    scale(2)
     shard_count = 4
     wait_until_healthy()
-    operate(*UP, "--scale", "extra=1")
-    operate(*UP, "--scale", "extra=0")
+    scale(1)
+    scale(0)
     shard_count = 3
 
 
 def failed_shrink():
     """Extra nodes that are removed without a drain return with their data."""
     global shard_count
-    run(*UP, "--scale", "extra=2")
+    scale(2)
     shard_count = 4
     wait_until_healthy()
     run("docker", "rm", "--force", "--volumes", *run("docker-compose", "ps", "--quiet", "extra").split())
-    operate(*UP, "--scale", "extra=2")
+    scale(2)
 
 
-STEPS = [grow, shrink, rolling_upgrade, lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up,
-         shrink_one_by_one, failed_shrink]
+def down_with_a_dead_node():
+    """Too few nodes remain for a drain, so the extra nodes keep their data."""
+    run("docker-compose", "kill", "node-3")
+    operate("docker-compose", "down")
+    assert not run("docker-compose", "ps", "--all", "--quiet")
+
+
+def dead_node():
+    down_with_a_dead_node()
+    operate(*UP)
+    assert status()["serving"]
+
+
+def forgotten_scale():
+    """After `grow`, this is the state of an operator who has used `--scale`."""
+    configure("EXTRA_NODES", 0)
+    down_with_a_dead_node()
+    refused("cluster-check", *UP)
+    assert "set EXTRA_NODES=6 in .env" in run("docker-compose", "logs", "cluster-check")
+    scale(6)
+    assert status()["serving"]
+
+
+def assert_refused_everywhere(password):
+    for node in range(1, 7):
+        assert "WRONGPASS" in run(*cli(f"NODE_{node}"), "AUTH", "default", password)
+
+
+def password():
+    (SECRETS / "password").write_text("first\n")
+    refused("cluster-check", *UP)
+    operate(UPGRADE)
+    assert_refused_everywhere("wrong")
+
+
+def new_password():
+    (SECRETS / "password").write_text("second\n")
+    assert "--drop-old-passwords" in operate(UPGRADE)
+    wait_for_writes()
+    client["password"] = "second"
+    operate(UPGRADE, "--drop-old-passwords")
+    assert_refused_everywhere("first")
+
+
+def tls_mistakes():
+    configure("HOLDFAST_TLS", "required")
+    refused("secrets/tls.crt is missing", UPGRADE)
+    make_certificates(SECRETS.parent)
+    refused("First set HOLDFAST_TLS=optional", UPGRADE)
+    (SECRETS / "tls.key").write_text("damaged")
+    refused("expected a private key", UPGRADE)
+    configure("HOLDFAST_TLS", "off")
+
+
+def tls():
+    make_certificates(SECRETS.parent)
+    configure("HOLDFAST_TLS", "optional")
+    operate(UPGRADE)
+    plaintext = cli()
+    client["tls"] = True
+    configure("HOLDFAST_TLS", "required")
+    operate(UPGRADE)
+    assert "PONG" not in attempt(*plaintext, "PING").stdout
+
+
+def new_certificate():
+    """The certificate has another CA, which the nodes must trust first."""
+    old = (SECRETS / "ca.crt").read_text()
+    make_certificates(SECRETS.parent / "next")
+    new = SECRETS.parent / "next/secrets"
+    (SECRETS / "ca.crt").write_text(old + (new / "ca.crt").read_text())
+    operate(UPGRADE)
+    for name in "tls.crt", "tls.key":
+        (new / name).replace(SECRETS / name)
+    operate(UPGRADE)
+    for node in range(1, 7):
+        assert run(*cli(f"NODE_{node}"), "--cacert", new / "ca.crt", "PING") == "PONG"
+
+
+STEPS = [grow, dead_node, forgotten_scale, shrink, rolling_upgrade, lost_volume, lost_machine, drained_machine,
+         upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink, password, new_password, tls_mistakes, tls,
+         new_certificate]
 
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
@@ -177,7 +291,7 @@ try:
     run_steps([install, *choose(STEPS, CHOSEN)], wait_until_healthy, wait_for_writes)
     stop.set()
     writer.join()
-    verify(cli(2, "_STANDALONE"), acknowledged)
+    verify(cli(), list(acknowledged))
 except AssertionError:
     print(attempt("docker-compose", "logs", "--tail=25").stdout)
     raise

@@ -31,6 +31,7 @@ fn single_server_keeps_its_data() -> Result<()> {
     assert_eq!(default, "holdfast", "`docker compose up` needs no profile");
     assert!(project.metrics("single")?.contains("redis_connected_clients"));
     project.down()?;
+    assert_eq!(project.compose(&["ps", "-aq"])?, "");
     project.up()?;
     poll_slowly(
         "the host reads",
@@ -54,7 +55,7 @@ fn one_address_survives_the_loss_of_the_primary() -> Result<()> {
 #[test]
 #[ignore = "needs Docker"]
 fn cluster_loses_no_acknowledged_write() -> Result<()> {
-    let project = Project::start("cluster", &NODES)?;
+    let project = Project::start("cluster", &[&["cluster"], &NODES[..]].concat())?;
     exercise_cluster(&project).with_context(|| project.logs())
 }
 
@@ -77,8 +78,9 @@ fn exercise_failover(project: &Project) -> Result<()> {
     };
     wait_until_healthy()?;
     ensure!(project.back_up("failover-2")? == "OK");
-    let [up, set] = page::block::<2>(README, "Run it with Docker Compose")?;
-    ensure!(up == "docker compose --profile failover up -d --wait", "{up}");
+    let [select, up, set] = page::block::<3>(README, "Run it with Docker Compose")?;
+    ensure!(select == "echo COMPOSE_PROFILES=failover >> .env", "{select}");
+    ensure!(up == "docker compose up -d --wait", "{up}");
     let set = page::substitute(set, "6400", &port.to_string())?;
     poll_slowly("the proxy has found a node", || {
         Ok(project.ask("failover", "PING") == "PONG")
@@ -122,13 +124,13 @@ fn exercise_failover(project: &Project) -> Result<()> {
 fn exercise_cluster(project: &Project) -> Result<()> {
     wait_for_cluster(project)?;
     let ports = NODES.map(|node| project.ports[node].to_string());
-    let [_, set, _] = page::block::<3>(INSTALL, "Docker Compose")?;
-    let set = page::substitute(set, "7001", &ports[0])?;
+    let [_, _, set, _] = page::block::<4>(INSTALL, "Docker Compose")?;
+    let set = page::substitute(set, "6401", &project.ports["cluster"].to_string())?;
     page::run(&[(set, "OK".to_owned())], &repository(), str::to_owned)?;
     for node in NODES {
-        let (port, mut reply) = (format!("{node}-standalone"), String::new());
+        let (container, mut reply) = (project.container(node)?, String::new());
         poll_slowly("the standalone port serves the key", || {
-            reply = project.ask(&port, "GET greeting");
+            reply = docker(&["exec", &container, "redis-cli", "-p", "6380", "GET", "greeting"])?;
             Ok(reply == "hello")
         })
         .with_context(|| format!("{node}: {reply}"))?;

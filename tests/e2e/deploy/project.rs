@@ -9,13 +9,15 @@ use holdfast_tests::client::Client;
 use holdfast_tests::docker::{Container, Images, docker, run};
 use holdfast_tests::page;
 use holdfast_tests::ports::free_port;
+use tempfile::TempDir;
 
 use super::guide::INSTALL;
 
 /// A Compose project. Its containers, network and volumes are removed on drop.
 pub struct Project {
     name: String,
-    profile: &'static str,
+    /// Holds the project's `.env`, and serves as its folder of secrets.
+    files: TempDir,
     /// The ports published on the host, by name. Compose receives each port in an environment variable: `node-1-admin`
     /// becomes `NODE_1_ADMIN_PORT`.
     pub ports: BTreeMap<String, u16>,
@@ -27,16 +29,20 @@ impl Project {
         for service in services {
             ports.insert((*service).to_owned(), free_port()?);
             ports.insert(format!("{service}-admin"), free_port()?);
-            ports.insert(format!("{service}-standalone"), free_port()?);
+            ports.insert(format!("{service}-tls"), free_port()?);
         }
         let name = format!("holdfast-test-{}-{profile}", std::process::id());
-        let project = Self { name, profile, ports };
+        let files = tempfile::tempdir()?;
+        let [select, _, _, _] = page::block::<4>(INSTALL, "Docker Compose")?;
+        let select = page::substitute(select, "cluster", profile)?;
+        run(Command::new("sh").args(["-c", &select]).current_dir(files.path()))?;
+        let project = Self { name, files, ports };
         project.up()?;
         Ok(project)
     }
 
     pub fn up(&self) -> Result<()> {
-        let [up, _, _] = page::block::<3>(INSTALL, "Docker Compose")?;
+        let [_, up, _, _] = page::block::<4>(INSTALL, "Docker Compose")?;
         // Compose 1 has no --wait.
         let wait = match self.compose(&["version", "--short"])?.starts_with("1.") {
             true => "",
@@ -46,13 +52,13 @@ impl Project {
     }
 
     pub fn down(&self) -> Result<()> {
-        let [_, _, down] = page::block::<3>(INSTALL, "Docker Compose")?;
+        let [_, _, _, down] = page::block::<4>(INSTALL, "Docker Compose")?;
         self.follow_guide(down)
     }
 
-    /// Runs a Compose command of docs/guide/install.md with this project's profile.
+    /// Runs a Compose command of docs/guide/install.md on this project.
     fn follow_guide(&self, command: &str) -> Result<()> {
-        let arguments = page::substitute(command, "docker compose --profile cluster ", "")?;
+        let arguments = page::substitute(command, "docker compose ", "")?;
         let words: Vec<_> = arguments.split_whitespace().collect();
         self.compose(&words).map(drop)
     }
@@ -62,6 +68,8 @@ impl Project {
         run(super::with_tools("docker-compose")?
             .env("HOLDFAST_IMAGE", &Images::get()?.server)
             .env("HOLDFAST_BUS_SECRET", "a test secret")
+            .env("SECRETS_DIR", self.files.path())
+            .env("CHECK_TIMEOUT_S", "180")
             .env("FAILOVER_TIME_MS", "5000")
             .env("PRIMARY_WAIT_TIME_MS", "60000")
             .envs(
@@ -69,7 +77,8 @@ impl Project {
                     .iter()
                     .map(|(name, port)| (variable(name), port.to_string())),
             )
-            .args(["-p", &self.name, "--profile", self.profile])
+            .args(["-p", &self.name, "--env-file"])
+            .arg(self.files.path().join(".env"))
             .args(words))
     }
 
