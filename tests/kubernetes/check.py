@@ -9,10 +9,12 @@ of the control plane, where it reaches the API and the pods without starting kub
 import base64
 import json
 import sys
+import tempfile
 import urllib.request
 
 sys.path.insert(0, "tests")
-from scenarios import SEED, TIMEOUT_S, attempt, check_shape, choose, operate, run, run_steps, verify, wait_until
+from scenarios import (SEED, TIMEOUT_S, attempt, check_shape, choose, longest_pause, make_certificates, operate, refused, run,
+                       run_steps, verify, wait_until)
 
 IMAGE, *CHOSEN = sys.argv[1:]
 CHART = "deploy/helm/holdfast"
@@ -23,10 +25,13 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 # The failover time suits a machine on which all of Kubernetes shares two cores.
 VALUES = f"image.repository={IMAGE},image.tag=old,resources.requests.cpu=10m,resources.requests.memory=64Mi," \
     "auth.password=secret,config=cluster-failover-time 5000"
+client = {"password": "secret", "tls": False}
 WRITE = f"""
+echo -p 6380 >/tmp/options
 until [ -e /tmp/stop ]; do
     n=$((n + 1))
-    if [ "$(timeout 5 redis-cli -h {NAME} -p 6380 MSET written:$n $n twin:$n $n 2>&1)" = OK ]; then echo $n; fi
+    reply=$(timeout 5 redis-cli -h {NAME} $(cat /tmp/options) MSET written:$n $n twin:$n $n 2>&1)
+    if [ "$reply" = OK ]; then echo $n $EPOCHREALTIME; fi
     sleep 0.5
 done
 touch /tmp/stopped
@@ -61,8 +66,13 @@ def address(name):
     return found
 
 
-def cli(pod):
-    return ["timeout", "300", "redis-cli", "--no-auth-warning", "-a", "secret", "-h", address(pod)]
+def client_options(port):
+    transport = ["-p", str(port + 100), "--tls", "--insecure"] if client["tls"] else ["-p", str(port)]
+    return ["--no-auth-warning", "-a", client["password"], *transport]
+
+
+def cli(pod, port=6379):
+    return ["timeout", "300", "redis-cli", *client_options(port), "-h", address(pod)]
 
 
 def redis(pod, *command):
@@ -103,12 +113,15 @@ def wait_until_healthy():
 
 
 def acknowledged():
-    return HTTP.open(f"http://127.0.0.1:8001{PODS}/writer/log").read().decode().split()
+    """Returns the time of each acknowledged write, by its number."""
+    words = HTTP.open(f"http://127.0.0.1:8001{PODS}/writer/log").read().decode().split()
+    return dict(zip(words[::2], map(float, words[1::2])))
 
 
-def wait_for_writes():
+def wait_for_writes(start=0):
     wanted = len(acknowledged()) + 10
     wait_until("writes succeed", lambda: len(acknowledged()) >= wanted)
+    return longest_pause(list(acknowledged().values()), start)
 
 
 def in_writer(script, stdin=None):
@@ -132,7 +145,7 @@ def install():
     run("kubectl", "run", "writer", f"--image={IMAGE}:old", "--env=REDISCLI_AUTH=secret",
         '--overrides={"spec": {"nodeName": "n2"}}', "--command", "--", "bash", "-c", WRITE)
     run("kubectl", "wait", "--for=condition=Ready", "pod/writer", f"--timeout={TIMEOUT_S}s")
-    run(*cli(f"{NAME}-0"), "-p", "6380", "--pipe", stdin=SEED)
+    run(*cli(f"{NAME}-0", 6380), "--pipe", stdin=SEED)
 
 
 def zones():
@@ -238,14 +251,51 @@ def node_labels():
     helm("uninstall", "racks")
 
 
+def move_clients(**settings):
+    client.update(settings)
+    in_writer(f"echo {' '.join(client_options(6380))} >/tmp/next && mv /tmp/next /tmp/options")
+
+
+def wait_for_rollout():
+    operate("kubectl", "rollout", "status", f"statefulset/{NAME}", f"--timeout={TIMEOUT_S}s")
+
+
+def new_password():
+    set_user = ["kubectl", "exec", f"{NAME}-0", "--", "as-admin", "redis-cli", "ACL", "SETUSER", "default"]
+    operate(*set_user, ">second")
+    upgrade("auth.password=second")
+    operate("kubectl", "rollout", "restart", f"statefulset/{NAME}")
+    wait_for_rollout()
+    move_clients(password="second")
+    operate(*set_user, "<secret")
+    assert all("WRONGPASS" in run(*cli(pod), "AUTH", "secret") for pod in pods())
+
+
+def tls():
+    command = ["helm", "upgrade", "cache", CHART, "--reuse-values", "--set=tls.existingSecret=cache-tls"]
+    refused("First upgrade with tls.mode=optional", *command)
+    refused("First create the secret", *command, "--set=tls.mode=optional")
+    with tempfile.TemporaryDirectory() as directory:
+        make_certificates(directory)
+        operate("kubectl", "create", "secret", "generic", "cache-tls", f"--from-file={directory}/secrets")
+    upgrade("tls.existingSecret=cache-tls,tls.mode=optional")
+    wait_for_rollout()
+    move_clients(tls=True)
+    upgrade("tls.mode=required")
+    wait_for_rollout()
+    for pod in pods():
+        refused("Connection refused", "redis-cli", "-h", address(pod), "PING")
+    run("kubectl", "exec", f"{NAME}-0", "--", "as-admin", "holdfast", "cluster", "status")
+
+
 STEPS = [zones, metrics, backup, last_copy, grow, shrink, regrow, rollback, lost_volume, rolling_upgrade, drained_machine,
-         lost_machine, node_labels]
+         lost_machine, node_labels, new_password, tls]
 
 
 def main():
     run_steps([install, *choose(STEPS, CHOSEN)], wait_until_healthy, wait_for_writes)
     in_writer("touch /tmp/stop; until [ -e /tmp/stopped ]; do sleep 0.1; done")
-    verify([*cli(f"{NAME}-0"), "-p", "6380"], acknowledged())
+    verify(cli(f"{NAME}-0", 6380), list(acknowledged()))
 
 
 try:

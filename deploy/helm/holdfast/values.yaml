@@ -32,17 +32,18 @@ cluster:
 
 auth:
   # The default user's password. If it is empty, the chart generates one.
-  # The modes `failover` and `cluster` store their users, so change the password
-  # as described in docs/guide/cluster.md before you change it here.
+  # To change it, follow docs/operations/rollout.md.
   password: ""
   # Your own secret, with the key `password`. The modes `failover` and `cluster` also need the key `bus-secret`.
   # The ServiceMonitor needs `metrics-user` with the value "metrics", and `metrics-password`.
   existingSecret: ""
 
 tls:
-  # A secret with tls.crt, tls.key and ca.crt. If it is set, all ports use TLS.
+  # A secret with tls.crt, tls.key and ca.crt. If it is set, clients use TLS on port 6479 (standalone: 6480).
   # With several pods, the certificate must allow both server and client authentication.
   existingSecret: ""
+  # `optional` keeps the plaintext ports open too. A running release must pass through it, see docs/operations/rollout.md.
+  mode: required
   requireClientCertificates: false
 
 networkPolicy:

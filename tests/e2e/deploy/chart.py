@@ -106,7 +106,8 @@ def redis_cli(resources, name, service_port=None, log_in=True):
     """Returns the command for the pod's port behind a port of the service, or else for the node's own port."""
     target = {port["port"]: port["targetPort"] for port in resources["Service"]["spec"]["ports"]}
     container = resources["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
-    port = port_number(container, target[service_port] if service_port else "redis")
+    offset, own = (100, "redis-tls") if MODE == "cluster" else (0, "redis")
+    port = port_number(container, target[service_port + offset] if service_port else own)
     cli = ["docker", "exec", name, "redis-cli", "-p", str(port)]
     if MODE == "cluster":
         tls = "/etc/holdfast/tls"
@@ -128,6 +129,7 @@ def check_commands(resources, names):
     cli = redis_cli(resources, names[-1], 6379)
     assert run(*cli, "config", "get", "cluster-failover-time").endswith("5000")
     wait_for_reply("OK", *cli, "-c", "set", "key", "value")
+    assert run("docker", "exec", names[0], "as-admin", "redis-cli", "ping") == "PONG"
     if MODE == "cluster":
         for name in names:
             wait_for_reply("value", *redis_cli(resources, name, 6380), "get", "key")
@@ -169,6 +171,7 @@ def selects(resources, service, stateful_set):
 
 def check_optional_settings():
     resources = render("mode=cluster,backup.size=1Gi,zones.nodeLabel=rack,serviceMonitor.enabled=true,"
+                       "tls.existingSecret=tls,tls.mode=optional,"
                        "extraEnv[0].name=TZ,extraEnv[0].value=UTC,extraVolumes[0].name=keys,"
                        "extraVolumes[0].secret.secretName=keys,extraVolumeMounts[0].name=keys,"
                        "extraVolumeMounts[0].mountPath=/keys")
@@ -177,6 +180,7 @@ def check_optional_settings():
     assert {"name": "TZ", "value": "UTC"} in container["env"]
     mounted = {mount["name"] for mount in container["volumeMounts"]}
     assert {"keys", "backups"} <= mounted <= {"data", *(volume["name"] for volume in pod["volumes"])}
+    assert {port["port"] for port in resources["Service"]["spec"]["ports"]} == {6379, 6380, 6479, 6480}
     assert "api" not in mounted
     assert resources["PersistentVolumeClaim"]["spec"]["accessModes"] == ["ReadWriteMany"]
     monitor = resources["ServiceMonitor"]["spec"]
@@ -201,8 +205,11 @@ def main(cleanup):
     assert "\nmaxmemory 644245094\n" in resources["ConfigMap"]["data"]["holdfast.conf"]
     own_pods, *others = resources["NetworkPolicy"]["spec"]["ingress"]
     assert own_pods == {"from": [{"podSelector": {"matchLabels": resources["Headless"]["spec"]["selector"]}}]}
-    open_ports = ["redis"] * (MODE == "cluster") + ["admin", "redis"] + (["standalone"] if MODE != "standalone" else [])
-    assert [rule["ports"] for rule in others] == [[{"port": port}] for port in open_ports]
+    assert [[port["port"] for port in rule["ports"]] for rule in others] == {
+        "standalone": [["admin"], ["redis"]],
+        "failover": [["admin"], ["redis"], ["standalone"]],
+        "cluster": [["redis", "redis-tls"], ["admin"], ["redis-tls"], ["standalone-tls"]],
+    }[MODE]
     assert all(list(peer) == ["podSelector"] for rule in others for peer in rule["from"]), "open to other namespaces"
     root = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
     write_volumes(resources, root)

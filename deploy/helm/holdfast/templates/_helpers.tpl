@@ -15,6 +15,38 @@
 {{ .Values.auth.existingSecret | default (include "holdfast.name" .) }}
 {{- end }}
 
+{{/* The stage of TLS: off, optional or required. */}}
+{{- define "holdfast.tls" -}}
+{{ empty .Values.tls.existingSecret | ternary "off" .Values.tls.mode }}
+{{- end }}
+
+{{/* A pod's open ports for clients by name, as JSON. */}}
+{{- define "holdfast.clientPorts" -}}
+{{- $ports := dict }}
+{{- if ne (include "holdfast.tls" .) "required" }}{{ $ports = merge $ports (dict "redis" 6379 "standalone" 6380) }}{{ end }}
+{{- if ne (include "holdfast.tls" .) "off" }}{{ $ports = merge $ports (dict "redis-tls" 6479 "standalone-tls" 6480) }}{{ end }}
+{{- eq .Values.mode "standalone" | ternary (pick $ports "redis" "redis-tls") $ports | toJson }}
+{{- end }}
+
+{{/* Refuses an upgrade whose pods could not start, or could not talk to those that are running. */}}
+{{- define "holdfast.checkRollout" -}}
+{{- $wanted := include "holdfast.tls" . }}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- $running := dig "annotations" "holdfast/tls" $wanted .metadata }}
+{{- if and (eq (dig "labels" "app.kubernetes.io/instance" "" .metadata) $.Release.Name) (ne $running $wanted) }}
+{{- if and (ne $.Values.mode "standalone") (not (has "optional" (list $running $wanted))) }}
+{{- fail (printf "TLS is %s on %s, which cannot talk to a pod where it is %s. First upgrade with tls.mode=optional, and wait until every pod has restarted." $running .metadata.name $wanted) }}
+{{- end }}
+{{- with $.Values.tls.existingSecret }}
+{{- $files := (lookup "v1" "Secret" $.Release.Namespace .).data | default dict }}
+{{- if ne (pick $files "tls.crt" "tls.key" "ca.crt" | len) 3 }}
+{{- fail (printf "First create the secret %s with the keys tls.crt, tls.key and ca.crt." .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "holdfast.image" -}}
 {{ required "Set image.repository to your copy of the image." .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
@@ -125,13 +157,15 @@ admin-bind * -::*
 {{- $pods := printf "*.%s-pods" (include "holdfast.name" .) }}
 admin-hosts {{ $pods }} {{ $pods }}.{{ .Release.Namespace }}.svc {{ $pods }}.{{ .Release.Namespace }}.svc.cluster.local
 {{- if .Values.tls.existingSecret }}
-port 0
-tls-port 6379
+tls-port 6479
 tls-cert-file /etc/holdfast/tls/tls.crt
 tls-key-file /etc/holdfast/tls/tls.key
 tls-ca-cert-file /etc/holdfast/tls/ca.crt
 tls-auth-clients {{ .Values.tls.requireClientCertificates | ternary "yes" "no" }}
 tls-auto-reload-interval 60
+{{- end }}
+{{- if eq (include "holdfast.tls" .) "required" }}
+port 0
 tls-replication yes
 tls-cluster yes
 admin-tls yes
@@ -142,7 +176,9 @@ cluster-port 16379
 include /etc/holdfast/config/shape.conf
 cluster-rejoin-on-restart yes
 shutdown-on-sigterm failover
-standalone-{{ if .Values.tls.existingSecret }}tls-{{ end }}port 6380
+{{- range $name, $port := pick (include "holdfast.clientPorts" . | fromJson) "standalone" "standalone-tls" }}
+{{ $name }}-port {{ $port }}
+{{- end }}
 {{- end }}
 {{ .Values.config }}
 {{- end }}

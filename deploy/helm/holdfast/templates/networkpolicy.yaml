@@ -16,15 +16,15 @@ spec:
             matchLabels:
               {{- include "holdfast.selector" . | nindent 14 }}
     {{- if eq .Values.mode "cluster" }}
-    - ports: [{ port: redis }]
+    - ports: [{ port: redis }, { port: redis-tls }]
       from:
         - podSelector:
             matchLabels:
               {{- include "holdfast.resizeSelector" . | nindent 14 }}
     {{- end }}
-    {{- $rules := dict "redis" .Values.networkPolicy.clients "admin" .Values.networkPolicy.monitoring }}
-    {{- if ne .Values.mode "standalone" }}
-    {{- $_ := set $rules "standalone" .Values.networkPolicy.clients }}
+    {{- $rules := dict "admin" .Values.networkPolicy.monitoring }}
+    {{- range $name, $port := include "holdfast.clientPorts" . | fromJson }}
+    {{- $_ := set $rules $name $.Values.networkPolicy.clients }}
     {{- end }}
     {{- range $port, $peers := $rules }}
     {{- /* A rule with an empty `from` would admit everything. */}}

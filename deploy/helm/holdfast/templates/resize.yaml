@@ -35,7 +35,8 @@ spec:
             {{- end }}
             - --host={{ include "holdfast.name" . }}
             - --password-file=/etc/holdfast/secret/password
-            {{- if .Values.tls.existingSecret }}
+            {{- if eq (include "holdfast.tls" .) "required" }}
+            - --port=6479
             - --tls
             - --cacert=/etc/holdfast/tls/ca.crt
             - --cert=/etc/holdfast/tls/tls.crt

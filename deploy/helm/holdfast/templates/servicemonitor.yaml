@@ -19,7 +19,7 @@ spec:
       basicAuth:
         username: { name: {{ include "holdfast.secret" . }}, key: metrics-user }
         password: { name: {{ include "holdfast.secret" . }}, key: metrics-password }
-      {{- if .Values.tls.existingSecret }}
+      {{- if eq (include "holdfast.tls" .) "required" }}
       {{- if not .Values.serviceMonitor.tlsConfig }}
       {{- fail "With TLS, set serviceMonitor.tlsConfig, so that Prometheus can verify the certificate." }}
       {{- end }}

@@ -8,9 +8,12 @@ spec:
     {{- include "holdfast.selector" . | nindent 4 }}
     app.kubernetes.io/component: data
   ports:
-    - { name: redis, port: 6379, targetPort: {{ eq .Values.mode "failover" | ternary "standalone" "redis" }} }
-    {{- if eq .Values.mode "cluster" }}
-    - { name: standalone, port: 6380, targetPort: standalone }
+    {{- range $name, $port := include "holdfast.clientPorts" . | fromJson }}
+    {{- if ne $.Values.mode "failover" }}
+    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
+    {{- else if hasPrefix "redis" $name }}
+    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ replace "redis" "standalone" $name }} }
+    {{- end }}
     {{- end }}
 ---
 apiVersion: v1
@@ -26,9 +29,10 @@ spec:
   selector:
     {{- include "holdfast.selector" . | nindent 4 }}
   ports:
-    - { name: redis, port: 6379, targetPort: redis }
+    {{- range $name, $port := include "holdfast.clientPorts" . | fromJson }}
+    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
+    {{- end }}
     - { name: admin, port: 9121, targetPort: admin }
     {{- if ne .Values.mode "standalone" }}
-    - { name: standalone, port: 6380, targetPort: standalone }
     - { name: bus, port: 16379, targetPort: bus }
     {{- end }}

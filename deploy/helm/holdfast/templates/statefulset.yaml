@@ -1,3 +1,4 @@
+{{- include "holdfast.checkRollout" . }}
 {{- $cluster := ne .Values.mode "standalone" }}
 {{- range $component := include "holdfast.hasWitness" . | empty | ternary (list "data") (list "data" "witness") }}
 {{- $witness := eq $component "witness" }}
@@ -37,6 +38,7 @@ spec:
         {{- end }}
       annotations:
         kubectl.kubernetes.io/default-container: holdfast
+        holdfast/tls: {{ include "holdfast.tls" . | quote }}
         checksum/config: {{ include "holdfast.config" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -123,6 +125,7 @@ spec:
             {{- end }}
           env:
             - { name: HOLDFAST_PASSWORD_FILE, value: /etc/holdfast/secret/password }
+            - { name: HOLDFAST_TLS, value: {{ include "holdfast.tls" . | quote }} }
             {{- if $cluster }}
             - { name: HOLDFAST_BUS_SECRET_FILE, value: /etc/holdfast/secret/bus-secret }
             - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
@@ -144,10 +147,11 @@ spec:
             - {{ toJson . }}
             {{- end }}
           ports:
-            - { name: redis, containerPort: 6379 }
+            {{- range $name, $port := include "holdfast.clientPorts" . | fromJson }}
+            - { name: {{ $name }}, containerPort: {{ $port }} }
+            {{- end }}
             - { name: admin, containerPort: 9121 }
             {{- if $cluster }}
-            - { name: standalone, containerPort: 6380 }
             - { name: bus, containerPort: 16379 }
             {{- end }}
           # This probe passes while the data is loading and while the disk is full. It tolerates five minutes of silence.
@@ -162,7 +166,7 @@ spec:
             httpGet:
               path: /readyz
               port: admin
-              scheme: {{ empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
+              scheme: {{ eq (include "holdfast.tls" .) "required" | ternary "HTTPS" "HTTP" }}
             periodSeconds: 3
             timeoutSeconds: 3
           resources: {{ toJson $resources }}
