@@ -230,7 +230,9 @@ def assert_refused_everywhere(password):
 
 
 def password():
+    """One node restarts too early, and so has the password before the others."""
     (SECRETS / "password").write_text("first\n")
+    run("docker-compose", "restart", "--no-deps", "node-1")
     refused("cluster-check", *UP)
     operate(UPGRADE)
     assert_refused_everywhere("wrong")
@@ -238,6 +240,8 @@ def password():
 
 def new_password():
     (SECRETS / "password").write_text("second\n")
+    run("docker-compose", "restart", "--no-deps", "node-1")
+    wait_until("node-1 has started", lambda: "OK" in run(*cli("NODE_1"), "AUTH", "second"))
     assert "--drop-old-passwords" in operate(UPGRADE)
     wait_for_writes()
     client["password"] = "second"
