@@ -71,6 +71,7 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     );
     if let Some(before) = before {
         note_departed(cluster, before, view);
+        disconnect_if_left(&cluster.engine, before, view);
         obsolete::on_view_change(cluster, before, view);
         if view.state.lossy_failovers > before.state.lossy_failovers {
             tracing::warn!(
@@ -104,6 +105,19 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     redirect_waiters(cluster);
     cluster.engine.waits.wake_all();
     in_sync::watch::refresh(cluster);
+}
+
+/// Disconnects the clients of the standalone port when this node has left its cluster, so that they find another node. Their
+/// requests would otherwise wait for an owner, and subscribers would get nothing.
+fn disconnect_if_left(engine: &Engine, before: &View, view: &View) {
+    if before.state.cluster != view.state.cluster && before.state.assigned() > 0 && view.state.assigned() == 0
+    {
+        engine
+            .clients
+            .open()
+            .filter(|client| client.has_flag(flag::STANDALONE))
+            .for_each(|client| client.kill());
+    }
 }
 
 /// Invalidates the cached keys that another node may change from now on. Removing a slot's keys would not reach a client that

@@ -296,3 +296,22 @@ fn the_rules_of_the_entry_node_hold_on_the_owner() -> Result<()> {
         &[("GET a", "-NOAUTH"), ("AUTH secret", "+OK"), ("GET a", "(nil)")],
     )
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_drained_node_disconnects_its_clients() -> Result<()> {
+    let cluster = start()?;
+    let client = &mut cluster.connect_standalone(REPLICA)?;
+    expect(client, &[("SET a 1", "+OK")])?;
+    let id = own_port(&cluster, REPLICA)?.command("CLUSTER MYID")?;
+    let drain = format!("CLUSTER DRAIN {}", id.text().unwrap_or_default());
+    let reply = own_port(&cluster, PRIMARY)?.command(&drain)?;
+    ensure!(!reply.is_error(), "{reply:?}");
+    let mut last = client.command("GET a");
+    wait_until("the node has left", || {
+        last = client.command("GET a");
+        Ok(!matches!(&last, Ok(reply) if reply.text() == Some("1")))
+    })?;
+    ensure!(last.is_err(), "{last:?}");
+    Ok(())
+}
