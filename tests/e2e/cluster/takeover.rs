@@ -23,10 +23,10 @@ fn replica_takes_over_from_a_dead_primary() -> Result<()> {
         let old = nodes[dead].text(&["CLUSTER", "MYID"])?;
         nodes.kill(dead);
         wait_until("it is taken for dead", || {
-            let seen = nodes[2].text(&["CLUSTER", "NODES"])?;
+            let seen = nodes[successor].text(&["CLUSTER", "NODES"])?;
             Ok(seen
                 .lines()
-                .any(|line| line.starts_with(&old) && line.contains("fail")))
+                .any(|line| line.starts_with(&old) && line.split([' ', ',']).any(|flag| flag == "fail")))
         })?;
         ensure!(
             nodes[successor]
