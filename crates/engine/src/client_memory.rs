@@ -8,7 +8,7 @@
 //! Must not know: commands, sockets.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 
 use holdfast_base_memory::reserve;
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ use crate::client::{Client, ClientClass, Clients, flag};
 const COUNTING_UNIT_BYTES: usize = 1 << 10;
 /// When all clients together have more than this many bytes of unsent output, each client is limited to a small buffer.
 const TOTAL_OUTPUT_HIGH_BYTES: usize = 512 << 20;
+/// A client with fewer bytes is evicted only if it is the largest.
+const LARGE_CLIENT_BYTES: usize = 32 << 10;
 /// The value of `Client::counted_memory` for a client that is no longer counted.
 const FORGOTTEN: usize = usize::MAX;
 
@@ -37,6 +39,8 @@ pub struct ClientMemory {
     output: AtomicUsize,
     evicting: Mutex<()>,
     evicted: AtomicU64,
+    /// True if a client was evicted since the last periodic count.
+    is_evicting: AtomicBool,
 }
 
 impl ClientMemory {
@@ -103,11 +107,27 @@ impl ClientMemory {
                 self.set_automatic_limit(share, reserve::room());
             }
             self.enforce(clients);
+            self.evict_if_overtaking(client);
+        }
+    }
+
+    /// An evicted client keeps its memory until its connection runs, and hundreds of others may read before that. If the
+    /// reserve is short meanwhile, the running client has to go, because that frees memory at once. It gets no
+    /// line in the log, for which hundreds would have to queue.
+    fn evict_if_overtaking(&self, client: &Client) {
+        let bytes = client.counted_memory.load(Ordering::Relaxed);
+        if (LARGE_CLIENT_BYTES..FORGOTTEN).contains(&bytes)
+            && self.is_evicting.load(Ordering::Relaxed)
+            && may_evict(client)
+            && reserve::room() < reserve::cushion()
+        {
+            self.evict(client);
         }
     }
 
     /// Recounts the memory of all clients and enforces the limit.
     pub fn note_all(&self, clients: &Clients) {
+        self.is_evicting.store(false, Ordering::Relaxed);
         if self.is_limited() || self.total() > 0 {
             clients.open().for_each(|client| self.count(&client));
             self.enforce(clients);
@@ -160,20 +180,24 @@ impl ClientMemory {
         if !self.excess() {
             return;
         }
-        let Some(_alone) = self.evicting.try_lock() else {
+        let Some(alone) = self.evicting.try_lock() else {
             return; // another thread is already evicting
         };
         let mut candidates: Vec<(usize, Arc<Client>)> = clients
             .open()
-            .filter(|client| is_subject_to_limit(client) && !client.has_flag(flag::NO_EVICT))
+            .filter(|client| may_evict(client))
             .map(|client| (client.counted_memory.load(Ordering::Relaxed), client))
             .filter(|(bytes, _)| ![0, FORGOTTEN].contains(bytes))
             .collect();
         candidates.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        for (bytes, client) in candidates {
-            if !self.excess() {
-                break;
-            }
+        let mut victims = Vec::new();
+        for (bytes, client) in candidates.into_iter().take_while(|_| self.excess()) {
+            self.evict(&client);
+            victims.push((bytes, client));
+        }
+        // The log may block, so it comes last.
+        drop(alone);
+        for (bytes, client) in victims {
             tracing::info!(
                 client = client.id,
                 addr = client.addr,
@@ -181,21 +205,29 @@ impl ClientMemory {
                 "Evicting a client: total client memory exceeds maxmemory-clients, or their share of the memory beside \
                  maxmemory if that is not set"
             );
-            // Increment the counter before killing the client, so that the statistic is up to date by the time the
-            // disconnect is visible.
-            self.evicted.fetch_add(1, Ordering::Relaxed);
-            match self.is_limited() {
-                true => client.kill(),
-                false => client.kill_for_memory(),
-            }
-            self.forget(&client);
         }
+    }
+
+    fn evict(&self, client: &Client) {
+        self.is_evicting.store(true, Ordering::Relaxed);
+        // Increment the counter before killing the client, so that the statistic is up to date by the time the
+        // disconnect is visible.
+        self.evicted.fetch_add(1, Ordering::Relaxed);
+        match self.is_limited() {
+            true => client.kill(),
+            false => client.kill_for_memory(),
+        }
+        self.forget(client);
     }
 }
 
 #[inline]
 fn whole_buffers(client: &Client) -> usize {
     client.buffers() / COUNTING_UNIT_BYTES * COUNTING_UNIT_BYTES
+}
+
+fn may_evict(client: &Client) -> bool {
+    is_subject_to_limit(client) && !client.has_flag(flag::NO_EVICT)
 }
 
 /// Returns `true` if the limit applies to this client. Replicas and the primary have their own limits.

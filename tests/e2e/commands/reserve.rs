@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use holdfast_tests::ask::number;
 use holdfast_tests::client::Client;
 use holdfast_tests::large_commands::{Contained, Layout, Plan};
+use holdfast_tests::reply::encode_command;
 use holdfast_tests::wait::wait_until;
 
 /// Checks that a request is refused with an error that contains `limit`, and that the data and the servers are intact.
@@ -412,4 +413,20 @@ fn a_command_leaves_no_memory_on_each_thread() -> Result<()> {
         used_after("TTL PTTL TYPE DEL EXISTS STRLEN LLEN HLEN XLEN SCARD ZCARD HKEYS HVALS LPOP RPOP SPOP")?;
     ensure!(after < before + 4_000_000, "{before} to {after} bytes");
     Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn hundreds_of_clients_do_not_outrun_their_eviction() -> Result<()> {
+    let servers = crowded(Layout::Shards)?;
+    let mut bytes = Vec::new();
+    encode_command(&words("MGET", "#", 16_000), &mut bytes);
+    let mut clients = (0..800).map(|_| servers.connect()).collect::<Result<Vec<_>>>()?;
+    for client in &mut clients {
+        let _may_be_disconnected = client.send_raw(&bytes);
+    }
+    for client in &mut clients {
+        let _may_be_disconnected = client.receive();
+    }
+    servers.assert_unharmed()
 }

@@ -72,8 +72,8 @@ pub(super) fn kept_names(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
 /// can be refused.
 #[inline(always)]
 pub(super) fn room_for_key_lists(session: &Session, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
-    /// The memory that routing and locking take for each key of a command, in bytes.
-    const LISTED_KEY_BYTES: usize = 64;
+    /// The memory that routing, splitting and locking take for each key of a command, in bytes.
+    const LISTED_KEY_BYTES: usize = 128;
     if frame.len() > MIN_SHARE_BYTES as usize / LISTED_KEY_BYTES
         && entry.keys == KeyPlan::Specs
         && session.importing.is_none()

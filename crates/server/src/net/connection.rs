@@ -208,6 +208,9 @@ impl Connection {
                 .output
                 .store(self.pending(), Ordering::Relaxed);
             self.note_memory();
+            if self.session.client.is_killed() {
+                continue;
+            }
             if self.over_hard_limit() {
                 return Poll::Ready(());
             }
