@@ -7,28 +7,40 @@
 //!
 //! Must not know: what the messages mean.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use holdfast_base_memory::reserve;
 use holdfast_cluster_state::NodeId;
+use postcard::ser_flavors::Size;
 
+use super::MAX_BYTES;
 use super::messages::Envelope;
-use super::{MAX_BYTES, MIN_REQUEST_BYTES};
 use crate::Forwarding;
 use crate::links::{self, NoLink};
 use crate::mux::{Buffer, Channel};
 
 /// Maximum size of a message, in bytes. Its commands or values are limited to [`MAX_BYTES`].
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_BYTES;
-/// Large messages for a peer are dropped while this many bytes wait to be sent to it. Small ones have a higher limit, so that
-/// ordinary requests need not wait to be repeated.
+/// New messages for a peer are dropped while this many bytes wait to be sent to it, or fewer if the reserve is full.
 const MAX_UNSENT_BYTES: usize = 64 << 20;
+/// Messages are encoded until this many bytes are ready to be sent.
+const ENCODED_BYTES: usize = 256 << 10;
+
+/// The messages for one peer.
+#[derive(Default)]
+struct Outbound {
+    channel: Option<Channel>,
+    encoded: Buffer,
+    /// Each message with its size. Until it is encoded, it shares its content with the protocol.
+    waiting: VecDeque<(Envelope, usize)>,
+    waiting_bytes: usize,
+}
 
 #[derive(Default)]
 pub(super) struct Peers {
-    outbound: HashMap<NodeId, (Option<Channel>, Buffer)>,
+    outbound: HashMap<NodeId, Outbound>,
     inbound: Vec<(Channel, Buffer)>,
 }
 
@@ -38,19 +50,19 @@ impl Peers {
     }
 
     /// Queues a message. [`Self::flush`] sends it.
-    pub(super) fn send(&mut self, node: NodeId, envelope: &Envelope) {
-        let (channel, output) = self.outbound.entry(node).or_default();
-        if channel.take_if(|channel| !channel.is_open()).is_some() {
-            *output = Buffer::default();
+    pub(super) fn send(&mut self, node: NodeId, envelope: Envelope) {
+        let peer = self.outbound.entry(node).or_default();
+        if peer.channel.as_ref().is_some_and(|channel| !channel.is_open()) {
+            *peer = Outbound::default();
         }
-        let message = crate::wire::encode(envelope);
-        let limit = match message.len() > MIN_REQUEST_BYTES {
-            true => reserve::scaled(MAX_UNSENT_BYTES),
-            false => 3 * reserve::scaled(MAX_UNSENT_BYTES),
-        };
-        if output.unread().len() < limit && message.len() <= MAX_MESSAGE_BYTES {
-            output.bytes.extend((message.len() as u32).to_le_bytes());
-            output.bytes.extend_from_slice(&message);
+        let has_room = peer.waiting_bytes < reserve::scaled(MAX_UNSENT_BYTES)
+            || (peer.waiting_bytes < MAX_UNSENT_BYTES && reserve::room() > reserve::cushion() / 2);
+        if has_room
+            && let Ok(bytes @ ..=MAX_MESSAGE_BYTES) =
+                postcard::serialize_with_flavor(&envelope, Size::default())
+        {
+            peer.waiting_bytes += bytes;
+            peer.waiting.push_back((envelope, bytes));
         }
     }
 
@@ -63,7 +75,8 @@ impl Peers {
         cx: &mut Context<'_>,
     ) -> Vec<NodeId> {
         let mut unreachable = Vec::new();
-        self.outbound.retain(|node, (channel, output)| {
+        self.outbound.retain(|node, peer| {
+            let (channel, output) = (&mut peer.channel, &mut peer.encoded);
             let channel = match channel {
                 Some(channel) => channel,
                 None => match links::get(forwarding, *node, lane) {
@@ -75,7 +88,14 @@ impl Peers {
                     }
                 },
             };
-            while !output.unread().is_empty() {
+            while !output.unread().is_empty() || !peer.waiting.is_empty() {
+                while output.unread().len() < ENCODED_BYTES
+                    && let Some((envelope, bytes)) = peer.waiting.pop_front()
+                {
+                    peer.waiting_bytes -= bytes;
+                    output.bytes.extend((bytes as u32).to_le_bytes());
+                    output.bytes.extend_from_slice(&crate::wire::encode(&envelope));
+                }
                 match channel.poll_write(cx, output.unread()) {
                     Poll::Ready(0) => return false,
                     Poll::Ready(bytes) => output.consume(bytes),

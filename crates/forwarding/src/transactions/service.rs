@@ -244,7 +244,7 @@ impl Service {
         }
         let view = self.forwarding.cluster.view();
         match view.state.node_groups.get(&NodeGroupId::from_bytes(to.0)) {
-            Some(group) => self.peers.send(group.primary, &envelope),
+            Some(group) => self.peers.send(group.primary, envelope),
             None => drop(
                 self.forwarding
                     .engine
