@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_base_memory::budget::MIN_SHARE_BYTES;
+use holdfast_base_memory::budget::{MIN_SHARE_BYTES, MemoryCharge, MemoryPool};
 use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_transactions::{Failure, GroupId, Holds, Mode, Replies, Work};
@@ -25,7 +25,7 @@ use holdfast_storage::slot::key_slot;
 use super::effects::Effects;
 use super::messages::{self, Commands, Key, Outcome, ReadPart, ReadResult, Rejection, Step};
 use super::participant::TOO_LARGE;
-use super::{max_request_bytes, still_fits, with_worker};
+use super::{MIN_REQUEST_BYTES, max_request_bytes, still_fits, with_worker};
 use crate::placement::HOME_SLOT;
 use crate::wire;
 
@@ -93,6 +93,8 @@ pub(super) struct Attempt<'a> {
     pub reply_bytes: usize,
     /// The result of [`max_request_bytes`] when the attempt began.
     max_bytes: usize,
+    /// The attempt's highest size in [`LARGE_ATTEMPTS`], once it is large.
+    charge: Option<MemoryCharge>,
     /// The frozen time of each node group, in Unix ms.
     clocks: HashMap<GroupId, i64>,
     /// The keys of the earlier rounds.
@@ -159,6 +161,7 @@ impl<'a> Attempt<'a> {
             keys_before_time: None,
             reply_bytes: 0,
             max_bytes: max_request_bytes(),
+            charge: None,
             clocks: HashMap::new(),
             held: HashSet::new(),
             valid_until: None,
@@ -379,20 +382,30 @@ impl<'a> Attempt<'a> {
     }
 
     /// Checks that the request may use `count` more keys.
-    pub(super) fn check_key_count(&self, count: usize) -> Result<(), Stop> {
+    pub(super) fn check_key_count(&mut self, count: usize) -> Result<(), Stop> {
         /// The size of one copy of a key's hold and its step, without the name.
         const KEY_BYTES: usize = 256;
         self.check_size((self.held.len() + count) * KEY_BYTES)
     }
 
-    pub(super) fn check_size(&self, bytes: usize) -> Result<(), Stop> {
+    pub(super) fn check_size(&mut self, bytes: usize) -> Result<(), Stop> {
         let bytes = bytes.max(self.effects.bytes).max(self.reply_bytes);
-        match bytes > self.max_bytes || !still_fits(bytes) {
+        if bytes <= MIN_REQUEST_BYTES {
+            return Ok(());
+        }
+        if bytes <= self.max_bytes {
+            let charge = self.charge.get_or_insert_with(|| LARGE_ATTEMPTS.charge());
+            charge.set(charge.bytes().max(bytes as u64));
+        }
+        match bytes > self.max_bytes || !still_fits(LARGE_ATTEMPTS.bytes() as usize) {
             true => Err(Failure::Full.into()),
             false => Ok(()),
         }
     }
 }
+
+/// The sizes of the large attempts of this process. They must fit together, because each allocates only after its check.
+static LARGE_ATTEMPTS: LazyLock<MemoryPool> = LazyLock::new(MemoryPool::default);
 
 /// Returns the node group that owns a slot.
 pub(super) fn owner(view: &View, slot: u16) -> Result<GroupId, Stop> {

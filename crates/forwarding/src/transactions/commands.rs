@@ -172,7 +172,11 @@ impl Attempt<'_> {
     }
 
     /// Returns the steps of a command, or `None` if it needs rounds of its own.
-    fn plan(&self, command: &Command<'_>, links: &Links) -> Result<Option<(Vec<Planned>, Combine)>, Stop> {
+    fn plan(
+        &mut self,
+        command: &Command<'_>,
+        links: &Links,
+    ) -> Result<Option<(Vec<Planned>, Combine)>, Stop> {
         let (entry, frame) = (command.entry, command.frame());
         if entry.uses_all_keys() {
             return self.plan_for_all_keys(command);
