@@ -391,6 +391,19 @@ fn compiled_code_stays_within_a_container() -> Result<()> {
         &["FUNCTION", "LOAD", &library],
         "reserve-shares scripts",
     )?;
+    let client = &mut servers.connect()?;
+    for refused in [
+        eval(&source(250_000), "0"),
+        vec!["FUNCTION".into(), "LOAD".into(), library],
+    ] {
+        for command in [words("MULTI", "", 0), words("SET half done", "", 0), refused] {
+            run(client, &command)?;
+        }
+        ensure!(
+            client.command("EXEC")?.is_error() && client.command("GET half")?.is_null(),
+            "the transaction is half done"
+        );
+    }
     servers.call_at_once(|client| eval(&source(60_000 + client), "0"))?;
     servers.assert_unharmed()
 }

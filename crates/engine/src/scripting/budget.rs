@@ -5,11 +5,12 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_base_memory::request::{self, Refused};
+use holdfast_base_memory::request;
 use holdfast_base_memory::reserve;
 
 use crate::Engine;
 use crate::memory::{MemoryCharge, MemoryPool, Share};
+use crate::worker::{Source, Worker};
 
 /// The lowest limit that a script gets, in bytes.
 const MIN_BYTES: u64 = 1 << 20;
@@ -22,11 +23,16 @@ pub(super) fn limit(engine: &Engine) -> usize {
     bytes.max(MIN_BYTES) as usize
 }
 
-/// Checks that the reserve has room to compile `source`.
-pub(super) fn room_to_compile(source: &[u8]) -> Result<(), Refused> {
+/// Checks that the reserve has room to compile a client's `source`. A refusal undoes the running transaction.
+pub(super) fn room_to_compile(w: &mut Worker, source: &[u8]) -> Result<(), String> {
     /// A source of empty functions takes 17 times its size, and Lua's arrays grow by doubling.
     const MAX_EXPANSION: usize = 32;
+    if w.source != Source::Clients {
+        return Ok(());
+    }
     request::check(source.len() * MAX_EXPANSION)
+        .map_err(|refused| refused.to_string())
+        .inspect_err(|error| w.command.fail_transaction(error))
 }
 
 /// The memory of all running scripts.

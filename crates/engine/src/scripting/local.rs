@@ -16,6 +16,7 @@ use super::cache::{Script, Sha};
 use super::libraries::LibrarySet;
 use super::{Scripts, budget};
 use crate::REDIS_VERSION;
+use crate::worker::Worker;
 
 /// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
 const MAX_COMPILED_SCRIPTS: usize = 1024;
@@ -148,8 +149,8 @@ impl Local {
     ///
     /// # Errors
     /// Returns an error reply if the source is invalid, or needs too much memory.
-    pub fn compile(&mut self, script: Arc<Script>) -> Result<Rc<CompiledScript>, String> {
-        budget::room_to_compile(script.body()).map_err(|refused| refused.to_string())?;
+    pub fn compile(&mut self, w: &mut Worker, script: Arc<Script>) -> Result<Rc<CompiledScript>, String> {
+        budget::room_to_compile(w, script.body())?;
         let code = self
             .vm
             .compile(script.body())

@@ -39,7 +39,7 @@ use crate::execute::undo;
 use crate::execute::{Change, ChangeKind};
 use crate::session::{Flow, ServerError, ServerRequest, ServerResult};
 use crate::transactions::tentative;
-use crate::worker::Source;
+use crate::worker::{Source, Worker};
 
 /// A script or function to run.
 pub struct ScriptJob<'j> {
@@ -440,18 +440,25 @@ pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError
 ///
 /// # Errors
 /// Returns an error if the code is not a valid library, or exceeds `reserve-shares scripts`.
-pub fn read_new_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
-    budget::room_to_compile(code).map_err(ServerError::new)?;
+pub fn read_new_library(w: &mut Worker, code: &[u8]) -> Result<Library, ServerError> {
+    budget::room_to_compile(w, code).map_err(ServerError)?;
+    let engine = &w.engine;
     let (limit, threads) = (budget::limit(engine), engine.rows.io_threads);
-    let library = read_library_within(engine, code, limit)?;
+    let library = read_library_within(engine, code, limit).inspect_err(|error| {
+        if error.0.contains(OUT_OF_MEMORY) {
+            w.command.fail_transaction(&error.0);
+        }
+    })?;
     let loaded = engine.scripts.libraries.get();
     let others = loaded.iter().filter(|other| other.name != library.name);
     let bytes = library.lua_bytes + others.map(|other| other.lua_bytes).sum::<usize>();
     if bytes * threads > limit {
-        return Err(ServerError(format!(
+        let error = format!(
             "ERR the libraries would take {bytes} bytes on each of {threads} threads, but 'reserve-shares scripts' is {limit} \
              bytes. Delete a library, or raise that share"
-        )));
+        );
+        w.command.fail_transaction(&error);
+        return Err(ServerError(error));
     }
     Ok(library)
 }

@@ -11,6 +11,7 @@ use holdfast_engine::scripting::busy::ScriptKind;
 use holdfast_engine::scripting::cache::{Script, parse_sha, sha_of};
 use holdfast_engine::scripting::local::{CompiledScript, Local};
 use holdfast_engine::scripting::run::{self, ScriptJob};
+use holdfast_engine::worker::Worker;
 
 use super::{READ_ONLY_KEYS_NOTE, READ_WRITE_KEYS_NOTE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
@@ -157,7 +158,7 @@ fn by_source(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> Server
     let known = local.by_source(local.hash(source), source).cloned();
     let loaded = match known {
         Some(loaded) => Ok(loaded),
-        None => load(server, &mut local, source, false, call.w.steady_ms),
+        None => load(server, &mut local, source, false, call.w),
     };
     let result = loaded.and_then(|loaded| run_loaded(call, &mut local, &loaded, args, keys, read_only));
     local.give_back();
@@ -173,7 +174,7 @@ fn by_sha(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerRes
     let loaded = match local.by_sha(&sha).cloned() {
         Some(loaded) => Ok(loaded),
         None => match server.engine.scripts.cache.get(&sha) {
-            Some(script) => compile(&mut local, script),
+            Some(script) => local.compile(call.w, script).map_err(ServerError),
             None => Err(ServerError::new(NONE)),
         },
     };
@@ -212,28 +213,25 @@ pub(super) fn load(
     local: &mut Local,
     source: &[u8],
     stays: bool,
-    steady_ms: i64,
+    w: &mut Worker,
 ) -> Result<Rc<CompiledScript>, ServerError> {
     let script = match server.engine.scripts.cache.get(&sha_of(source)) {
         Some(script) => script,
         None => Arc::new(Script::new(source).map_err(|e| ServerError(format!("ERR {e}")))?),
     };
-    let loaded = compile(local, script)?;
+    let loaded = local.compile(w, script).map_err(ServerError)?;
     let (cache, budget) = (&server.engine.scripts.cache, server.engine.cache_budget());
-    let script = cache.insert(Arc::clone(&loaded.script), stays, steady_ms, budget).ok_or_else(|| {
+    let script = cache.insert(Arc::clone(&loaded.script), stays, w.steady_ms, budget).ok_or_else(|| {
         ServerError(format!(
             "OOM loaded scripts may take {budget} bytes, their share of the memory beside maxmemory. Run SCRIPT \
              FLUSH, or give the server more memory"
         ))
-    })?;
+    });
+    let script = script.inspect_err(|error| w.command.fail_transaction(&error.0))?;
     let loaded = Rc::new(CompiledScript {
         script,
         code: loaded.code.clone(),
     });
     local.keep(&loaded);
     Ok(loaded)
-}
-
-fn compile(local: &mut Local, script: Arc<Script>) -> Result<Rc<CompiledScript>, ServerError> {
-    local.compile(script).map_err(ServerError)
 }

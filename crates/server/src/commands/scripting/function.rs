@@ -329,11 +329,11 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// Runs the code of a library to discover its functions. Only a library from a client has a memory limit, and
 /// must not use the server's own name.
-pub(super) fn read_library(call: &Call<'_, '_>, code: &[u8]) -> Result<Library, ServerError> {
+pub(super) fn read_library(call: &mut Call<'_, '_>, code: &[u8]) -> Result<Library, ServerError> {
     match call.w.source {
         Source::Mirror | Source::Replay => run::read_library(&call.server.engine, code),
         Source::Clients => {
-            let library = run::read_new_library(&call.server.engine, code)?;
+            let library = run::read_new_library(call.w, code)?;
             let is_marker = |name: &[u8]| name.eq_ignore_ascii_case(RESTORE_MARKER.as_bytes());
             let is_reserved = is_marker(&library.name)
                 || library.functions.iter().any(|function| is_marker(&function.name));

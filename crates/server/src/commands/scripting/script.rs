@@ -239,7 +239,7 @@ pub(super) fn kill_kind(call: &mut Call<'_, '_>, kind: ScriptKind) -> ServerResu
 fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
-    let loaded = eval::load(&server, &mut local, args.get(2), true, call.w.steady_ms);
+    let loaded = eval::load(&server, &mut local, args.get(2), true, call.w);
     local.give_back();
     call.w.reply.bulk(loaded?.script.hex.as_bytes());
     Ok(Flow::Continue)
