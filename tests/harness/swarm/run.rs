@@ -423,12 +423,17 @@ impl<'r> Run<'r> {
         if node == self.machines.cluster.clients() {
             return Ok(None);
         }
+        // A node that is being drained may already run alone.
+        let mut primaries = self.layout.shards.iter().map(|shard| shard.primary);
+        let Some(member) = primaries.find(|primary| !self.events.leaving.contains(primary)) else {
+            return Ok(None);
+        };
         let maxmemory = maxmemory(self.scenario, node).unwrap_or_default().to_string();
         let appendonly = if self.protection.has_aof { "yes" } else { "no" };
         self.machines
             .cluster
             .add_node(&[("maxmemory", &maxmemory), ("appendonly", appendonly)])?;
-        self.machines.cluster.meet(node, self.layout.shard(0).primary)?;
+        self.machines.cluster.meet(node, member)?;
         // Clients need its address for redirections, but it cannot serve them before it has learned the cluster's state.
         self.cause(Cause::NodeDown(node));
         self.publish_nodes();
