@@ -20,7 +20,7 @@ export const events = {
       { title: 'Event', kind: 'wrap', cell: (event) => event.description },
       page.node && { title: 'Seen by', kind: 'narrow minor', cell: (event) => nameOf(event.node.id) },
     ].filter(Boolean), { limit: 2000, whenEmpty: empty('No event matches') });
-    let [own, others] = [[], []];
+    let [own, others, hasOthers] = [[], [], false];
     const startMs = (log) => log[0]?.time_ms ?? Infinity;
     function draw() {
       const all = [...others.filter((event) => event.time_ms < startMs(own)), ...own].reverse();
@@ -31,8 +31,10 @@ export const events = {
     page.poll(2000, async () => {
       const before = startMs(own);
       own = await loadEvents(page.target, page.node);
-      if (page.node && startMs(own) !== before) {
+      // A node that has just started may not reach the others yet.
+      if (page.node && (startMs(own) !== before || !hasOthers)) {
         const answers = await askAll(session.nodes, async (target, node) => ({ log: await loadEvents(target, node) }));
+        hasOthers = answers.filter(({ log }) => log).length > 1;
         [others] = answers.map(({ log = [] }) => log).sort((a, b) => startMs(a) - startMs(b));
       }
       draw();
