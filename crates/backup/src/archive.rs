@@ -61,7 +61,7 @@ pub struct ArchiveStatus {
 pub struct Archiver {
     replication: Arc<Replication>,
     parts: Arc<PartRunner>,
-    /// Locked before any shard, so INFO must not wait for it.
+    /// Locked before any stripe, so INFO must not wait for it.
     recorder: Mutex<Option<Recorder>>,
     state: Mutex<UploadState>,
     upload_ended: Condvar,
@@ -133,7 +133,11 @@ impl Archiver {
         let status = if self.replication.engine.config.backup_log_interval_s() == 0 {
             "off"
         } else if !state.is_serving {
-            "standby"
+            // The recorder sees a promotion only at its next tick.
+            match recorder::is_primary_with_slots(&self.replication.engine) {
+                true => "starting",
+                false => "standby",
+            }
         } else if state.failed_at_ms.is_some() || state.has_gap || is_stuck {
             "err"
         } else if state.is_checked {

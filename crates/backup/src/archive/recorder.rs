@@ -85,6 +85,16 @@ pub fn base_position(replication: &Replication, offset: u64, db: Option<u32>) ->
     }
 }
 
+/// Returns `true` if this node's role gives it the task of archiving.
+pub fn is_primary_with_slots(engine: &Engine) -> bool {
+    let has_slots = |view: &View| view.is_primary() && !whole_slots(view).is_empty();
+    !engine.role.is_replica()
+        && engine
+            .routing
+            .get()
+            .is_none_or(|routing| has_slots(&routing.view()))
+}
+
 impl Recorder {
     /// Adds the new part of the log and a mark. If `is_last`, the segment ends there.
     pub fn record(&mut self, replication: &Replication, is_last: bool) {

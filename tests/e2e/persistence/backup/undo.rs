@@ -318,3 +318,22 @@ fn a_change_is_found_in_the_database_that_it_changes() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_promoted_replica_leaves_standby_at_once() -> Result<()> {
+    let (_dir, destination) = directory()?;
+    let primary = start(&[])?;
+    let replica = start(&[
+        ("backup-destination", &destination),
+        ("backup-log-interval", "1"),
+        ("hz", "1"),
+    ])?;
+    run(
+        &replica,
+        &[&format!("REPLICAOF 127.0.0.1 {}", primary.address().port())],
+    )?;
+    wait_for_log_status(&replica, "standby")?;
+    run(&replica, &["REPLICAOF NO ONE"])?;
+    assert_ne!(info(&replica, "backup_log_status")?, "standby");
+    Ok(())
+}
