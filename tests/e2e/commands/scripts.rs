@@ -470,3 +470,27 @@ fn a_saved_library_loads_with_a_lower_memory_limit() -> Result<()> {
     ensure!(client.call(&["FCALL", "size", "0"])? == Reply::Integer(1));
     Ok(())
 }
+
+#[test]
+fn the_libraries_of_one_payload_count_together() -> Result<()> {
+    let options = Options::new().directive("io-threads", "2");
+    let source = start(&options)?;
+    let target = start(&options.directive("reserve-shares", "scripts 8mb"))?;
+    let (source, target) = (&mut connect(&source)?, &mut connect(&target)?);
+    let body = "a=function()end ".repeat(5000);
+    let mut errors = Vec::new();
+    for n in 0..12 {
+        let library = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() {body} end)");
+        source.text(&["FUNCTION", "LOAD", &library])?;
+        let dump = source.command("FUNCTION DUMP")?;
+        target.command("FUNCTION FLUSH")?;
+        let reply = target.call(&[
+            b"FUNCTION".as_slice(),
+            b"RESTORE",
+            dump.bytes().context("a payload")?,
+        ])?;
+        errors.push(format!("{reply:?}").contains("reserve-shares scripts"));
+    }
+    ensure!(matches!(errors[..], [false, .., true]), "{errors:?}");
+    Ok(())
+}

@@ -15,6 +15,7 @@
 //!
 //! A script that has written is never killed, except at shutdown.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_base_memory::data::DataBytes;
@@ -30,7 +31,7 @@ use super::Learned;
 use super::budget;
 use super::busy::ScriptKind;
 use super::host::{LoadingHost, Restart, ScriptEffects, ScriptHost, ScriptRules};
-use super::libraries::{Function, Library};
+use super::libraries::{Function, Library, LibrarySet};
 use super::local::Local;
 use crate::Engine;
 use crate::admission::slots;
@@ -442,16 +443,29 @@ pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError
 /// Returns an error if the code is not a valid library, or exceeds `reserve-shares scripts`.
 pub fn read_new_library(w: &mut Worker, code: &[u8]) -> Result<Library, ServerError> {
     budget::room_to_compile(w, code).map_err(ServerError)?;
-    let engine = &w.engine;
-    let (limit, threads) = (budget::limit(engine), engine.rows.io_threads);
-    let library = read_library_within(engine, code, limit).inspect_err(|error| {
+    read_library_within(&w.engine, code, budget::limit(&w.engine)).inspect_err(|error| {
         if error.0.contains(OUT_OF_MEMORY) {
             w.command.fail_transaction(&error.0);
         }
-    })?;
-    let loaded = engine.scripts.libraries.get();
-    let others = loaded.iter().filter(|other| other.name != library.name);
-    let bytes = library.lua_bytes + others.map(|other| other.lua_bytes).sum::<usize>();
+    })
+}
+
+/// Checks that every thread can load a client's `new` libraries, beside those of `kept` that they do not replace.
+///
+/// # Errors
+/// Returns an error if the copies together would exceed `reserve-shares scripts`.
+pub fn check_room_for_libraries(
+    w: &mut Worker,
+    new: &[Library],
+    kept: &LibrarySet,
+) -> Result<(), ServerError> {
+    if w.source != Source::Clients {
+        return Ok(());
+    }
+    let (limit, threads) = (budget::limit(&w.engine), w.engine.rows.io_threads);
+    let all = kept.iter().map(Arc::as_ref).chain(new);
+    let bytes_by_name: HashMap<_, _> = all.map(|library| (&library.name, library.lua_bytes)).collect();
+    let bytes: usize = bytes_by_name.values().sum();
     if bytes * threads > limit {
         let error = format!(
             "ERR the libraries would take {bytes} bytes on each of {threads} threads, but 'reserve-shares scripts' is {limit} \
@@ -460,7 +474,7 @@ pub fn read_new_library(w: &mut Worker, code: &[u8]) -> Result<Library, ServerEr
         w.command.fail_transaction(&error);
         return Err(ServerError(error));
     }
-    Ok(library)
+    Ok(())
 }
 
 fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Library, ServerError> {

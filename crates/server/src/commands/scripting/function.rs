@@ -307,7 +307,7 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let code = args.get(last);
     if cluster_wide::applies(call)? {
-        let library = read_library(call, code)?;
+        let library = read_additional_library(call, code)?;
         return cluster_wide::functions::load(call, library, replace, |error| format!("ERR {error}"));
     }
     let name = library_header(code)
@@ -318,13 +318,20 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let name = String::from_utf8_lossy(name);
         return Err(ServerError(format!("ERR Library '{name}' already exists")));
     }
-    let library = read_library(call, code)?;
+    let library = read_additional_library(call, code)?;
     change_libraries(call, args, |set| {
         set.add(library, replace)
             .map_err(|e| ServerError(format!("ERR {e}")))
     })?;
     call.w.reply.bulk(name);
     Ok(Flow::Continue)
+}
+
+fn read_additional_library(call: &mut Call<'_, '_>, code: &[u8]) -> Result<Library, ServerError> {
+    let library = read_library(call, code)?;
+    let loaded = call.server.engine.scripts.libraries.get();
+    run::check_room_for_libraries(call.w, std::slice::from_ref(&library), &loaded)?;
+    Ok(library)
 }
 
 /// Runs the code of a library to discover its functions. Only a library from a client has a memory limit, and

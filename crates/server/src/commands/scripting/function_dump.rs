@@ -1,10 +1,13 @@
 //! FUNCTION DUMP and FUNCTION RESTORE: all libraries as one RDB-encoded string.
 
+use std::sync::Arc;
+
 use holdfast_base_memory::request;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
+use holdfast_engine::scripting::run::check_room_for_libraries;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
 use holdfast_rdb::payload::{open, seal};
@@ -130,6 +133,11 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let code = code.map_err(|_| ServerError::new("ERR Failed loading library"))?;
         libraries.push(read_library(call, &code)?);
     }
+    let kept = match policy {
+        Policy::Flush => Arc::default(),
+        Policy::Append | Policy::Replace => call.server.engine.scripts.libraries.get(),
+    };
+    check_room_for_libraries(call.w, &libraries, &kept)?;
     if cluster_wide::applies(call)? {
         let words = |error| restore_error(error).0;
         return match policy {
