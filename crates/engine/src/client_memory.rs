@@ -41,6 +41,8 @@ pub struct ClientMemory {
     evicted: AtomicU64,
     /// True if a client was evicted since the last periodic count.
     is_evicting: AtomicBool,
+    /// Number of evicted clients that the next periodic count reports in the log.
+    unlogged: AtomicU64,
 }
 
 impl ClientMemory {
@@ -113,7 +115,7 @@ impl ClientMemory {
 
     /// An evicted client keeps its memory until its connection runs, and hundreds of others may read before that. If the
     /// reserve is short meanwhile, the running client has to go, because that frees memory at once. It gets no
-    /// line in the log, for which hundreds would have to queue.
+    /// line of its own in the log, for which hundreds would have to queue.
     fn evict_if_overtaking(&self, client: &Client) {
         let bytes = client.counted_memory.load(Ordering::Relaxed);
         if (LARGE_CLIENT_BYTES..FORGOTTEN).contains(&bytes)
@@ -122,12 +124,19 @@ impl ClientMemory {
             && reserve::room() < reserve::cushion()
         {
             self.evict(client);
+            self.unlogged.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Recounts the memory of all clients and enforces the limit.
     pub fn note_all(&self, clients: &Clients) {
         self.is_evicting.store(false, Ordering::Relaxed);
+        if let clients @ 1.. = self.unlogged.swap(0, Ordering::Relaxed) {
+            tracing::info!(
+                clients,
+                "Evicted more clients, because the memory beside maxmemory was nearly full"
+            );
+        }
         if self.is_limited() || self.total() > 0 {
             clients.open().for_each(|client| self.count(&client));
             self.enforce(clients);
