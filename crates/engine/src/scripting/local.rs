@@ -86,7 +86,7 @@ thread_local! {
 }
 
 impl Local {
-    fn new(scripts: &Scripts) -> Result<Self, String> {
+    pub(super) fn new(scripts: &Scripts) -> Result<Self, String> {
         let vm = Vm::new(VmOptions {
             version: REDIS_VERSION,
             version_num: version_num(),

@@ -482,12 +482,12 @@ fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Lib
         .map_err(|e| ServerError(format!("ERR {e}")))?
         .name
         .to_vec();
-    let local = Local::take(&engine.scripts).map_err(ServerError)?;
+    // In the thread's own state, collecting older garbage would hide the library's size.
+    let local = Local::new(&engine.scripts).map_err(ServerError)?;
     let before = local.vm.used_memory();
     let registered = load(&local, code, false, limit);
     local.vm.collect_large_garbage();
     let lua_bytes = local.vm.used_memory().saturating_sub(before);
-    local.give_back();
     let function = |Registered {
                         name,
                         description,
