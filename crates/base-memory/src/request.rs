@@ -77,7 +77,7 @@ fn held_bytes() -> u64 {
 /// Checks that the request may allocate `more` bytes, and claims them. A larger claim replaces a smaller one.
 ///
 /// # Errors
-/// Fails if it would then hold more than [`MIN_SHARE_BYTES`], and either more than would remain or a part of the
+/// Fails if it would then hold more than [`MIN_SHARE_BYTES`], and either more than would remain or over a sixth of the
 /// [`reserve::cushion`]. See also [`SMALL_BYTES`].
 pub fn check(more: usize) -> Result<(), Refused> {
     let held = held_bytes();
@@ -100,13 +100,7 @@ fn claim(held: u64, more: u64) -> Result<(), Refused> {
     let replace = |all: u64| {
         let others = all - old.bytes();
         let room = reserve::unallocated().saturating_sub(others).saturating_add(held);
-        let cushion = reserve::cushion();
-        let least = if room > cushion / 2 {
-            MIN_SHARE_BYTES
-        } else {
-            SMALL_BYTES as u64
-        };
-        limit_bytes = (room / 2).min(room.saturating_sub(cushion)).max(least);
+        limit_bytes = limit(room, reserve::cushion());
         (held.saturating_add(more) <= limit_bytes).then(|| others + new.bytes())
     };
     CLAIMED
@@ -114,6 +108,16 @@ fn claim(held: u64, more: u64) -> Result<(), Refused> {
         .map_err(|_| Refused { limit_bytes })?;
     CLAIM.set(Some(new));
     Ok(())
+}
+
+/// Returns the most bytes that a request may hold if the others have left it `room`.
+fn limit(room: u64, cushion: u64) -> u64 {
+    let Some(above_half) = room.checked_sub(cushion / 2) else {
+        return SMALL_BYTES as u64;
+    };
+    // A few large requests take all room above the cushion. Much smaller ones must still fit then.
+    let within_cushion = (above_half / 4).max(MIN_SHARE_BYTES);
+    (room / 2).min(room.saturating_sub(cushion)).max(within_cushion)
 }
 
 /// Returns the bytes that other threads have claimed.
@@ -210,6 +214,15 @@ pub(crate) fn note_step() {
 mod tests {
     use super::*;
     use crate::reserve::Reserve;
+
+    #[test]
+    fn large_requests_leave_room_for_much_smaller_ones() {
+        let (mut room, cushion) = (100 << 20, 32 << 20);
+        while limit(room, cushion) >= 4 << 20 {
+            room -= 6 << 20; // With the margin for copies.
+        }
+        assert!(limit(room, cushion) >= 2 << 20);
+    }
 
     #[test]
     fn two_threads_are_not_promised_the_same_room() {
