@@ -238,6 +238,7 @@ def lost_machine():
 
 
 def rolling_upgrade():
+    refused("add --reuse-values", "helm", "upgrade", "cache", CHART, f"--set={VALUES}")
     upgrade("image.tag=new")
     run("kubectl", "rollout", "status", f"statefulset/{NAME}", f"--timeout={TIMEOUT_S}s")
     assert {pod["spec"]["containers"][0]["image"] for pod in pods().values()} == {f"{IMAGE}:new"}

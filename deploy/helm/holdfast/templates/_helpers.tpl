@@ -28,6 +28,19 @@
 {{- eq .Values.mode "standalone" | ternary (pick $ports "redis" "redis-tls") $ports | toJson }}
 {{- end }}
 
+{{/* Refuses a change of mode, which would remove pods without a drain. The service's ports show the installed mode. */}}
+{{- define "holdfast.checkMode" -}}
+{{- with (lookup "v1" "Service" .Release.Namespace (include "holdfast.name" .)).spec }}
+{{- $installed := "standalone" }}
+{{- range .ports }}
+{{- if hasPrefix "standalone" (toString .targetPort) }}{{ $installed = eq .name .targetPort | ternary "cluster" "failover" }}{{ end }}
+{{- end }}
+{{- if ne $installed $.Values.mode }}
+{{- fail (printf "The mode cannot change from %s to %s. To keep the installed values, add --reuse-values. For another mode, install a release with another name." $installed $.Values.mode) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Refuses an upgrade whose pods could not start, or could not talk to those that are running. */}}
 {{- define "holdfast.checkRollout" -}}
 {{- $wanted := include "holdfast.tls" . }}

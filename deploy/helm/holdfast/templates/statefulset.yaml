@@ -1,3 +1,4 @@
+{{- include "holdfast.checkMode" . }}
 {{- include "holdfast.checkRollout" . }}
 {{- $cluster := ne .Values.mode "standalone" }}
 {{- range $component := include "holdfast.hasWitness" . | empty | ternary (list "data") (list "data" "witness") }}
