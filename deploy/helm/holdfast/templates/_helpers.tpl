@@ -50,12 +50,13 @@
 {{- if and (ne $.Values.mode "standalone") (not (has "optional" (list $running $wanted))) }}
 {{- fail (printf "TLS is %s on %s, which cannot talk to a pod where it is %s. First upgrade with tls.mode=optional, and wait until every pod has restarted." $running .metadata.name $wanted) }}
 {{- end }}
-{{- with $.Values.tls.existingSecret }}
-{{- $files := (lookup "v1" "Secret" $.Release.Namespace .).data | default dict }}
+{{- end }}
+{{- end }}
+{{- /* Every namespace has this ConfigMap, unless the chart is only rendered. A parent chart may create the secret at its installation. */}}
+{{- if and (ne $wanted "off") (or .Chart.IsRoot .Release.IsUpgrade) (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") }}
+{{- $files := (lookup "v1" "Secret" .Release.Namespace .Values.tls.existingSecret).data | default dict }}
 {{- if ne (pick $files "tls.crt" "tls.key" "ca.crt" | len) 3 }}
-{{- fail (printf "First create the secret %s with the keys tls.crt, tls.key and ca.crt." .) }}
-{{- end }}
-{{- end }}
+{{- fail (printf "First create the secret %s with the keys tls.crt, tls.key and ca.crt." .Values.tls.existingSecret) }}
 {{- end }}
 {{- end }}
 {{- end }}
