@@ -42,8 +42,9 @@ tls:
   # A secret with tls.crt, tls.key and ca.crt. If it is set, clients use TLS on port 6479 (standalone: 6480).
   # With several pods, the certificate must allow both server and client authentication.
   existingSecret: ""
+  # With a secret, the default is `required`.
   # `optional` keeps the plaintext ports open too. A running release must pass through it, see docs/operations/rollout.md.
-  mode: required
+  mode: ""
   requireClientCertificates: false
 
 networkPolicy:

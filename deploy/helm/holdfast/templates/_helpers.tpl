@@ -17,7 +17,7 @@
 
 {{/* The stage of TLS: off, optional or required. */}}
 {{- define "holdfast.tls" -}}
-{{ empty .Values.tls.existingSecret | ternary "off" .Values.tls.mode }}
+{{ empty .Values.tls.existingSecret | ternary "off" (.Values.tls.mode | default "required") }}
 {{- end }}
 
 {{/* A pod's open ports for clients by name, as JSON. */}}
@@ -26,6 +26,16 @@
 {{- if ne (include "holdfast.tls" .) "required" }}{{ $ports = merge $ports (dict "redis" 6379 "standalone" 6380) }}{{ end }}
 {{- if ne (include "holdfast.tls" .) "off" }}{{ $ports = merge $ports (dict "redis-tls" 6479 "standalone-tls" 6480) }}{{ end }}
 {{- eq .Values.mode "standalone" | ternary (pick $ports "redis" "redis-tls") $ports | toJson }}
+{{- end }}
+
+{{/* Refuses values that would have no effect. */}}
+{{- define "holdfast.checkValues" -}}
+{{- if and (or .Values.tls.mode .Values.tls.requireClientCertificates) (not .Values.tls.existingSecret) }}
+{{- fail "TLS needs a certificate in tls.existingSecret. To run without TLS, add --set tls.mode=,tls.requireClientCertificates=false" }}
+{{- end }}
+{{- if and .Values.backup.logInterval (not (include "holdfast.backupDestination" .)) }}
+{{- fail "backup.logInterval needs a place for the log. Set backup.url, backup.size or backup.existingClaim." }}
+{{- end }}
 {{- end }}
 
 {{/* Refuses a change of mode, which would remove pods without a drain. The service's ports show the installed mode. */}}

@@ -1,4 +1,5 @@
 {{- include "holdfast.checkMode" . }}
+{{- include "holdfast.checkValues" . }}
 {{- include "holdfast.checkRollout" . }}
 {{- $cluster := ne .Values.mode "standalone" }}
 {{- range $component := include "holdfast.hasWitness" . | empty | ternary (list "data") (list "data" "witness") }}
