@@ -263,6 +263,7 @@ def wait_for_rollout():
 
 def new_password():
     set_user = ["kubectl", "exec", f"{NAME}-0", "--", "as-admin", "redis-cli", "ACL", "SETUSER", "default"]
+    refused("ACL SETUSER", "helm", "upgrade", "cache", CHART, "--reuse-values", "--set=auth.password=second")
     operate(*set_user, ">second")
     upgrade("auth.password=second")
     operate("kubectl", "rollout", "restart", f"statefulset/{NAME}")

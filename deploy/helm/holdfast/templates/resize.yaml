@@ -16,13 +16,7 @@ spec:
       labels:
         {{- include "holdfast.resizeSelector" . | nindent 8 }}
     spec:
-      restartPolicy: Never
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      securityContext: { runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, seccompProfile: { type: RuntimeDefault } }
+      {{- include "holdfast.hookPod" . | nindent 6 }}
       containers:
         - name: resize
           image: {{ include "holdfast.image" . | quote }}
