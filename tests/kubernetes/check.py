@@ -269,7 +269,7 @@ def new_password():
     operate("kubectl", "rollout", "restart", f"statefulset/{NAME}")
     wait_for_rollout()
     move_clients(password="second")
-    operate(*set_user, "<secret")
+    operate(*set_user, "resetpass", ">second")
     assert all("WRONGPASS" in run(*cli(pod), "AUTH", "secret") for pod in pods())
 
 
