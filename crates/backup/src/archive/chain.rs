@@ -40,6 +40,9 @@ pub struct Piece {
     pub segment: StoredSegment,
     pub start: u64,
     pub end: u64,
+    /// The time at which a replica was promoted at `end`, if the segment lasts longer. A primary may learn of its
+    /// replacement late, and until then it records that nothing is written.
+    pub replaced_ms: Option<i64>,
 }
 
 /// The log of one shard from its base on, without a gap.
@@ -283,18 +286,30 @@ impl Histories {
         });
         let (copies, originals): (Vec<_>, Vec<_>) =
             valid_parts.partition(|(segment, _)| segment.name.is_copy);
+        let promotions: BTreeMap<_, _> = lineage
+            .iter()
+            .filter_map(|(history, _)| self.originals(*history).next())
+            .filter(|first| first.name.is_promoted)
+            .map(|first| ((first.name.parent, first.name.fork), first.name.start_ms))
+            .collect();
         let mut chain = Chain::new(base);
         for (segment, end) in originals {
             let name = segment.name;
             for (copy, copy_end) in &copies {
                 let needed_end = name.start.min(*copy_end);
                 if (copy.name.start..needed_end).contains(&chain.end()) {
-                    chain.push(*copy, needed_end, until_ms);
+                    chain.push(*copy, needed_end, None, until_ms);
                 }
             }
             let precedes_base = end == base.offset && name.end_ms < base.time_ms;
             if (name.start..=end).contains(&chain.end()) && !precedes_base {
-                chain.push(segment, end, until_ms);
+                let promoted_ms = promotions.get(&(name.history, end)).copied();
+                chain.push(
+                    segment,
+                    end,
+                    promoted_ms.filter(|ms| *ms <= name.end_ms),
+                    until_ms,
+                );
             }
         }
         chain
@@ -311,14 +326,17 @@ impl Chain {
         }
     }
 
-    fn push(&mut self, segment: StoredSegment, end: u64, until_ms: i64) {
+    fn push(&mut self, segment: StoredSegment, end: u64, replaced_ms: Option<i64>, until_ms: i64) {
         if !self.is_complete {
             self.pieces.push(Piece {
                 segment,
                 start: self.end(),
                 end,
+                replaced_ms,
             });
-            self.is_complete = end == segment.name.end && segment.name.end_ms >= until_ms;
+            self.is_complete = end == segment.name.end
+                && segment.name.end_ms >= until_ms
+                && replaced_ms.is_none_or(|ms| ms > until_ms);
         }
     }
 
@@ -439,6 +457,14 @@ mod tests {
         for until_ms in [18, 25, 35] {
             assert_eq!(pieces(&names, until_ms), Some(vec![(1, 15), (2, 40)]));
         }
+        assert_eq!(pieces(&names, 80), None);
+    }
+
+    #[test]
+    fn a_replaced_primary_that_is_idle_does_not_end_the_chain() {
+        let names = [segment(1, 0..15, 0..90), child(true, 30..40)];
+        assert_eq!(pieces(&names, 25), Some(vec![(1, 15)]));
+        assert_eq!(pieces(&names, 35), Some(vec![(1, 15), (2, 40)]));
         assert_eq!(pieces(&names, 80), None);
     }
 

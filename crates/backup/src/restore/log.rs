@@ -46,6 +46,7 @@ pub fn read(
         LogParser::new(chain.base.db, chain.base.offset),
         ProgressLine::new(),
     );
+    let mut last_mark_ms = chain.base.time_ms;
     for (done, piece) in chain
         .pieces
         .iter()
@@ -62,9 +63,18 @@ pub fn read(
         let (mut header, log) = source.read_segment(&piece.segment)?;
         let range =
             (piece.start - header.name.start) as usize..(piece.end.min(end) - header.name.start) as usize;
-        header
-            .marks
-            .retain(|mark| (piece.start..=piece.end).contains(&mark.offset));
+        header.marks.retain(|mark| {
+            // If an earlier offset is marked after the promotion too, the clocks differ, and the old primary's counts.
+            let is_outdated = mark.offset == piece.end
+                && piece
+                    .replaced_ms
+                    .is_some_and(|ms| last_mark_ms < ms && ms <= mark.time_ms);
+            let is_valid = (piece.start..=piece.end).contains(&mark.offset) && !is_outdated;
+            if is_valid {
+                last_mark_ms = mark.time_ms;
+            }
+            is_valid
+        });
         each(LogItem::Piece(piece.segment, header))?;
         parser.parse(&log[range], &mut each)?;
     }

@@ -337,3 +337,29 @@ fn a_promoted_replica_leaves_standby_at_once() -> Result<()> {
     assert_ne!(info(&replica, "backup_log_status")?, "standby");
     Ok(())
 }
+
+#[test]
+fn a_replaced_primary_that_still_archives_hides_no_writes() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let old = start_archiving(&archiving(&path).directive("repl-ping-replica-period", "3600"))?;
+    let new = Server::start(
+        Role::Subject,
+        &archiving(&path).directive("replicaof", &format!("127.0.0.1 {}", old.address().port())),
+    )?;
+    super::cluster::wait_for_reply(&new, "INFO replication", "master_link_status:up")?;
+    run(&old, &["SET before 1"])?;
+    super::cluster::wait_for_reply(&new, "DBSIZE", ":1")?;
+    archived(&[&old])?;
+    run(&new, &["REPLICAOF NO ONE", "SET after 1"])?;
+    let (time, target) = (restorable_time(&[&old, &new])?, start(&[])?);
+    let backups = backup_tool(&["list", &path])?;
+    let first = backups
+        .as_array()
+        .and_then(|all| all.last()?["name"].as_str())
+        .unwrap();
+    restore(&path, &target, &["--until", &time, "--name", first])?;
+    assert_eq!(reply(&target, "DBSIZE")?, ":2");
+    wait_for_log_status(&new, "ok")?;
+    assert_eq!(count_backups(&path)?, 1, "{}", new.log());
+    Ok(())
+}
