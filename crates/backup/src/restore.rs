@@ -252,14 +252,16 @@ impl Content<'_> {
         };
         let (mut done, mut progress, mut definitions) =
             (0u64, ProgressLine::new(), plan.definitions(&self.source)?);
-        for (number, chain) in (1..).zip(&plan.chains) {
-            let slots = &plan.cut.shards[&chain.base.shard].last().slots;
-            if slots.is_empty() {
-                continue;
-            }
+        let shards: Vec<_> = plan
+            .chains
+            .iter()
+            .map(|chain| (chain, &plan.cut.shards[&chain.base.shard].last().slots))
+            .filter(|(_, slots)| !slots.is_empty())
+            .collect();
+        for (number, (chain, slots)) in (1..).zip(&shards) {
             report(&format!(
                 "{activity}: rebuilding shard {number} of {}",
-                plan.chains.len()
+                shards.len()
             ));
             let mut shard = RebuiltShard::new(&self.source, &self.manifest, plan, chain, self.server)?;
             definitions = definitions.or(shard.base_definitions.take());
