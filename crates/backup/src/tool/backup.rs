@@ -98,7 +98,9 @@ fn status(link: &mut ServerLink) -> Result<Output> {
     };
     let subject = format!("{kind} {}", plain(&job["name"]));
     let backup = match plain(&job["state"]) {
-        "none" => "This node has started no backup yet".to_owned(),
+        "none" => {
+            "This node has started no backup since its last restart. 'holdfast backup list' shows the stored ones".to_owned()
+        }
         "running" => format!("{subject} is running: {}", describe_progress(&job)),
         "ok" => format!("{subject} is complete"),
         _ => format!("{subject} has failed: {}", plain(&job["error"])),
