@@ -5,7 +5,7 @@
 //!     none       some             full
 //! ```
 //!
-//! The level drops only once usage is 256 KiB below the threshold.
+//! The level drops only once usage is 256 KiB below the threshold, or a quarter below a small one.
 //!
 //! Must not know: how the pressure is handled.
 
@@ -120,7 +120,7 @@ impl Gauge {
         let over = |mark: usize, was: bool| {
             bytes
                 >= if was {
-                    mark.saturating_sub(HYSTERESIS_BYTES)
+                    mark - HYSTERESIS_BYTES.min(mark / 4)
                 } else {
                     mark
                 }
@@ -163,6 +163,19 @@ mod tests {
         fn set(&self, pressure: Pressure) {
             self.0.lock().push(pressure);
         }
+    }
+
+    #[test]
+    fn the_pressure_drops_with_a_small_limit() {
+        let (gauge, recorder) = (Gauge::default(), Arc::new(PressureRecorder::default()));
+        gauge.watch(
+            HYSTERESIS_BYTES,
+            Arc::clone(&recorder) as Arc<dyn PressureWatcher>,
+        );
+        gauge.add(HYSTERESIS_BYTES);
+        gauge.sub(HYSTERESIS_BYTES);
+        gauge.check_for_drop();
+        assert_eq!(*recorder.0.lock(), [Pressure::Full, Pressure::None]);
     }
 
     #[test]
