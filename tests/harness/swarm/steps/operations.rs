@@ -71,6 +71,8 @@ pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     // Writes to databases that no workload uses, and swaps and flushes them.
     StepKind::new("other-databases", "one-address", Argument::None, |run, _, _| {
         let mut session = run.shared.admin_session().in_database(9);
+        // A frozen node resumes only after this step.
+        session.is_impatient = true;
         for line in [
             "MSET a 1 b 2 c 3",
             "COPY a a DB 10 REPLACE",
