@@ -50,6 +50,8 @@ pub(super) enum Cause {
     Outage,
     /// This node was stopped, impaired or removed.
     NodeDown(usize),
+    /// This node was told to leave the cluster.
+    NodeRemoved(usize),
     /// Roles or slots changed, and the clients use a port that does not hide that.
     VisibleChange,
     /// Slots moved.

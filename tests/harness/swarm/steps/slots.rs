@@ -182,6 +182,7 @@ pub(super) fn replace(run: &mut Run<'_>, _: &Step, old: usize) -> Result<bool> {
 fn remove(run: &mut Run<'_>, nodes: &[usize], line: &str) -> Result<bool> {
     nodes.iter().for_each(|node| run.cause(Cause::NodeDown(*node)));
     run.call(nodes[0], line)?;
+    nodes.iter().for_each(|node| run.cause(Cause::NodeRemoved(*node)));
     run.events.leaving.extend(nodes);
     Ok(true)
 }

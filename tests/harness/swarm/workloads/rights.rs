@@ -9,7 +9,7 @@ use rand::RngExt;
 
 use super::{Workload, episode};
 use crate::reply::Reply;
-use crate::swarm::findings::Check;
+use crate::swarm::findings::{Cause, Check};
 use crate::swarm::session::{Connection, Session, command};
 
 /// A node that has not accepted a login after this time is probably frozen, and is left out of the round.
@@ -102,9 +102,12 @@ fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, user: &s
             .is_ok_and(|reply| matches!(reply, Some(Reply::Integer(_))))
         {
             let detail = format!("{user} on node {}, on {how}", connection.node);
-            admin
-                .shared
-                .suspect(Check::Rights, "a removed right still works", detail, &[]);
+            admin.shared.suspect(
+                Check::Rights,
+                "a removed right still works",
+                detail,
+                &[Cause::NodeRemoved(connection.node)],
+            );
         }
     }
 }
