@@ -295,3 +295,43 @@ fn a_lost_node_fails_only_its_readers_and_can_be_trimmed_away() -> Result<()> {
     assert_eq!(client.text(&["LPOP", "list"])?, "5");
     Ok(())
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_snapshot_survives_writes_to_many_backlogs() -> Result<()> {
+    const LISTS: usize = 8;
+    let server = Server::start(
+        Role::Subject,
+        &tiered().directive("reserve-shares", "snapshot 1mb"),
+    )?;
+    let client = &mut server.connect()?;
+    let push = |client: &mut Client, n: usize| {
+        client.call(&[
+            b"RPUSH".to_vec(),
+            format!("list{}", n % LISTS).into(),
+            vec![b'x'; VALUE_BYTES],
+        ])
+    };
+    for n in 0..KEYS {
+        push(client, n)?;
+    }
+    client.text(&["DEBUG", "POPULATE", "4000"])?;
+    let digest = ask::digest(client)?;
+    // The scan takes longer than a snapshot may block writers.
+    client.text(&["CONFIG", "SET", "rdb-key-save-delay", "1000"])?;
+    client.text(&["BGSAVE"])?;
+    wait_until("the scan runs", || {
+        Ok(ask::persistence(client, "current_save_keys_processed")? != "0"
+            || ask::persistence(client, "rdb_bgsave_in_progress")? == "0")
+    })?;
+    for n in 0..LISTS {
+        push(client, n)?;
+    }
+    wait_until("the snapshot has ended", || {
+        Ok(ask::persistence(client, "rdb_bgsave_in_progress")? == "0")
+    })?;
+    assert_eq!(ask::persistence(client, "rdb_last_bgsave_status")?, "ok");
+    client.text(&["DEBUG", "RELOAD", "NOSAVE"])?;
+    assert_eq!(ask::digest(client)?, digest);
+    Ok(())
+}

@@ -30,6 +30,9 @@ pub(crate) struct Image {
     pub(super) bytes: usize,
     /// The rest of the value's size, which it shared with the key when it was saved.
     shared_bytes: usize,
+    /// True if the value had cold nodes when it was saved. Writing it may take minutes, so it waits until the scan is
+    /// over. No other images pile up then.
+    is_postponed: bool,
 }
 
 impl Image {
@@ -43,6 +46,7 @@ impl Image {
             value,
             bytes: 0,
             shared_bytes: 0,
+            is_postponed: false,
         }
     }
 
@@ -65,7 +69,10 @@ impl Image {
         const ALLOC_OVERHEAD_BYTES: usize = 16;
         /// Most shared bytes counted for a list or stream, because a change usually leaves most of a long one shared.
         const MAX_SHARED_BYTES: usize = 1 << 20;
-        // The handles of a backlog on disk could exceed the whole budget, and making writers wait would not shrink them.
+        // Making writers wait would not free this image any sooner.
+        if self.is_postponed {
+            return 0;
+        }
         let handles = || (self.value.free_effort() * size_of::<Value>()).min(MAX_SHARED_BYTES);
         let value = match &self.value {
             Value::Heap(_) if is_changing => self.value.as_ref().memory_usage(),
@@ -119,23 +126,21 @@ impl ImageQueue {
     }
 }
 
-/// The images of long values. Those with cold nodes are at the back.
+/// The images of long values. The postponed ones are at the back.
 #[derive(Debug, Default)]
 pub(crate) struct LongImages(pub(crate) VecDeque<Arc<Mutex<Image>>>);
 
 impl LongImages {
     fn push(&mut self, image: Image) {
-        match image.value.as_ref().has_cold_nodes() {
+        match image.is_postponed {
             true => self.0.push_back(Arc::new(Mutex::new(image))),
             false => self.0.push_front(Arc::new(Mutex::new(image))),
         }
     }
 
-    /// Returns the image to write next. One with cold nodes may take minutes, so it waits until the scan is over. No
-    /// other images pile up then.
+    /// Returns the image to write next.
     pub(super) fn next(&self, is_scan_over: bool) -> Option<Arc<Mutex<Image>>> {
-        let is_due =
-            |image: &&Arc<Mutex<Image>>| is_scan_over || !image.lock().value.as_ref().has_cold_nodes();
+        let is_due = |image: &&Arc<Mutex<Image>>| is_scan_over || !image.lock().is_postponed;
         self.0.front().filter(is_due).cloned()
     }
 
@@ -277,6 +282,7 @@ impl SnapshotCut {
     }
 
     fn push(&self, mut image: Image, is_changing: bool) {
+        image.is_postponed = image.value.as_ref().has_cold_nodes();
         image.bytes = image.cost(is_changing);
         if matches!(
             image.value,
@@ -313,6 +319,7 @@ impl SnapshotCut {
             value,
             bytes: 0,
             shared_bytes: 0,
+            is_postponed: false,
         };
         image.bytes = image.cost(true);
         self.add_bytes(image.bytes);
