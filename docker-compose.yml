@@ -51,6 +51,7 @@ x-check: &check
   environment:
     <<: *environment
     CHECK_TIMEOUT_S: ${CHECK_TIMEOUT_S:-60}
+    FLAGS_TO_CHECK: ${HOLDFAST_EXTRA_FLAGS:-}
   volumes: [*secrets]
   healthcheck: { disable: true }
 
