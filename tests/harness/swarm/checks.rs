@@ -358,6 +358,16 @@ impl Run<'_> {
         self.restore(&["--until", &time.to_string()], CopyKind::PointInTime, workloads)
     }
 
+    fn check_undo_keys(&self, copy: &Shared) -> Result<()> {
+        for key in &self.events.undo_keys {
+            if copy.session().ask(&format!("GET {key}"))?.is_null() {
+                let excuses = [LostWrites, EvictionOfAnyKey, ClockStep];
+                copy.suspect(Check::Loss, "an earlier write is missing", key, &excuses);
+            }
+        }
+        Ok(())
+    }
+
     /// Restores a backup into a single server, and lets the workloads check it.
     fn restore(&self, arguments: &[&str], kind: CopyKind, workloads: &[Box<dyn Workload>]) -> Result<()> {
         let mut options = Options::new();
@@ -395,6 +405,10 @@ impl Run<'_> {
         copy.total_maxmemory = self.shared.total_maxmemory;
         copy.episode = self.shared.episode.load(Relaxed).into();
         copy.entries = Mutex::new(vec![Some(server.address())]);
+        if kind == CopyKind::PointInTime && !String::from_utf8_lossy(&output.stderr).contains("are left out")
+        {
+            self.check_undo_keys(&copy)?;
+        }
         for workload in workloads {
             if let Err(error) = workload.verify_copy(&mut copy.session(), kind) {
                 copy.suspect(

@@ -36,6 +36,8 @@ pub(super) struct Events {
     pub backups: Vec<(String, usize)>,
     /// A time that the log archive must be able to restore, in Unix seconds.
     pub undo_time: Option<u64>,
+    /// Keys that were acknowledged over a second before `undo_time`.
+    pub undo_keys: Vec<String>,
     /// Commands that undo a step, and their nodes.
     pub remedies: Vec<(usize, String)>,
     /// True if a node has counted a failover that may have lost writes.

@@ -26,7 +26,7 @@ pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     })
     .weight(2),
     StepKind::new("backup", "", Shard, backup).weight(4),
-    // Notes the time. After the episode, the log archive must restore it.
+    // Writes some keys and notes the time. After the episode, the log archive must restore it, with those keys.
     StepKind::new("undo", "backup-log-interval", Argument::None, note_undo_time).weight(4),
     // A tool asks for a snapshot with SYNC, and reads none of it for the step's time.
     StepKind::new("unread-sync", "", Node, unread_sync),
@@ -136,12 +136,25 @@ fn note_undo_time(run: &mut Run<'_>, _: &Step, _: usize) -> Result<bool> {
         run.info(node, "INFO persistence")
             .is_ok_and(|info| info.get("backup_log_status") == "ok")
     };
-    if !are_up(run, &run.nodes()) || !run.layout.shards.iter().all(|shard| is_archiving(shard.primary)) {
+    let mut primaries = run.layout.shards.iter().map(|shard| shard.primary);
+    if !primaries.all(|node| !are_up(run, &[node]) || is_archiving(node)) {
         return Ok(false);
     }
+    let mut session = run.shared.session();
+    session.is_impatient = true;
+    for slot in GROUP_SLOTS {
+        let key = format!(
+            "{{{}}}undo:{}",
+            tags()[usize::from(slot)],
+            UNIX_EPOCH.elapsed()?.as_micros()
+        );
+        let reply = session.call(&key, &[command(&format!("SET {key} 1"))]).reply();
+        run.events.undo_keys.extend(reply.map(|_| key));
+    }
+    // A restore may leave out the last second without a warning.
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    run.events.undo_time = Some(now.as_secs() + 1);
-    std::thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
+    run.events.undo_time = Some(now.as_secs() + 2);
+    std::thread::sleep(Duration::from_secs(now.as_secs() + 2) - now);
     Ok(true)
 }
 
