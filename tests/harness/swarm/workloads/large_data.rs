@@ -21,7 +21,7 @@ pub(super) struct Overwrites {
     are_written: bool,
 }
 
-/// One list.
+/// One list. Its first element is set to the same value again and again, which a snapshot takes for a change.
 pub(super) struct LongList;
 
 impl Workload for Overwrites {
@@ -102,10 +102,6 @@ impl LongList {
 }
 
 impl Workload for LongList {
-    fn clients(&self) -> usize {
-        0
-    }
-
     fn prepare(&mut self, session: &mut Session<'_>) -> Result<()> {
         let (key, shared) = (key(0, "long-list"), session.shared);
         shared.eventually(|| {
@@ -129,7 +125,16 @@ impl Workload for LongList {
         })
     }
 
-    fn run(&self, _: usize, _: &mut Session<'_>) -> Result<()> {
+    fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
+        let key = key(0, "long-list");
+        let set = [command(&format!(
+            "LSET {key} 0 {}",
+            filler(0, Self::ELEMENT_BYTES)
+        ))];
+        while session.pause(100) {
+            // It fails if the list is lost, which `verify` judges.
+            session.try_call(&key, &set);
+        }
         Ok(())
     }
 
