@@ -113,7 +113,9 @@ fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) ->
 
 fn next_message(session: &Session<'_>, connection: &mut Connection<'_>) -> Option<Reply> {
     let gives_up = |waited| waited > DISTURBED_TIMEOUT && session.shared.is_disturbed.load(Relaxed);
-    connection.receive_unchecked(gives_up).ok()?
+    // With tracking, the flush of any database sends an invalidation.
+    let is_invalidation = |reply: &Reply| matches!(reply, Reply::Push(parts) if parts.first().and_then(Reply::text) == Some("invalidate"));
+    std::iter::from_fn(|| connection.receive_unchecked(gives_up).ok()?).find(|reply| !is_invalidation(reply))
 }
 
 impl Workload for ClientCache {
