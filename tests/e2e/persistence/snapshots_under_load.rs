@@ -208,3 +208,38 @@ fn writes_during_a_save_do_not_empty_a_full_cache() -> Result<()> {
     assert!((KEYS * 3 / 4..KEYS * 5 / 4).contains(&evicted), "{evicted}");
     Ok(())
 }
+
+#[test]
+fn deleting_a_large_hash_does_not_abort_a_save() -> Result<()> {
+    let options = Options::new()
+        .directive("reserve-shares", "snapshot 1mb")
+        .directive("rdb-key-save-delay", "1000000000");
+    let (_server, mut client) = with_long_values(options, 100)?;
+    let fill = "for i = 1, 5000 do redis.call('HSET', 'hash', i, string.rep('x', 500)) end";
+    client.call(&["EVAL", fill, "0"])?;
+    client.text(&["BGSAVE"])?;
+    assert_eq!(text(&mut client, "UNLINK hash")?, ":1");
+    assert_eq!(text(&mut client, "SET k v")?, "+OK");
+    assert_eq!(field(&mut client, "snapshots_given_up")?, 0);
+    Ok(())
+}
+
+#[test]
+fn a_large_filter_that_does_not_change_takes_little_of_the_limit() -> Result<()> {
+    let server = Server::subject()?;
+    let client = &mut server.connect()?;
+    assert_eq!(
+        text(client, "BF.RESERVE filter 0.001 100 EXPANSION 30000")?,
+        "+OK"
+    );
+    for item in 0..200 {
+        client.command(&format!("BF.ADD filter {item}"))?;
+    }
+    client.text(&["BGSAVE"])?;
+    wait_until("the save ends", || {
+        Ok(field(client, "rdb_bgsave_in_progress")? == 0)
+    })?;
+    let peak = field(client, "rdb_last_cow_size")?;
+    ensure!(peak < 2 << 20, "{peak}");
+    Ok(())
+}

@@ -67,7 +67,7 @@ impl Image {
     fn cost(&self, is_changing: bool) -> usize {
         /// Estimated bytes lost to rounding per allocation.
         const ALLOC_OVERHEAD_BYTES: usize = 16;
-        /// Most shared bytes counted for a list or stream, because a change usually leaves most of a long one shared.
+        /// Most shared bytes counted for a value, because a change usually leaves most of a long one shared.
         const MAX_SHARED_BYTES: usize = 1 << 20;
         // Making writers wait would not free this image any sooner.
         if self.is_postponed {
@@ -83,7 +83,8 @@ impl Image {
             Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
             Value::Cold(cold) => cold.0.allocation_size(),
-            Value::Extension(value) => value.duplicate_bytes(),
+            Value::Extension(value) if is_changing => value.duplicate_bytes(),
+            Value::Extension(value) => value.duplicate_bytes().min(MAX_SHARED_BYTES),
             Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(),
         };
         size_of::<Self>() + self.key.len() + ALLOC_OVERHEAD_BYTES + value
@@ -213,8 +214,8 @@ impl SnapshotCut {
         self.pressure.bytes()
     }
 
-    /// Returns the most bytes that the snapshot keeps alive besides `waiting_bytes`: flushed tables, and the memory that
-    /// old values have shared with their keys. Neither was allocated for the snapshot.
+    /// Returns the most bytes that the snapshot keeps alive besides `waiting_bytes`: flushed tables, deleted big
+    /// collections, and the memory that old values have shared with their keys. None of it was allocated for the snapshot.
     pub fn retained_bytes(&self) -> usize {
         self.retained_bytes.load(Ordering::Relaxed)
     }
@@ -256,7 +257,7 @@ impl SnapshotCut {
             image.value = Value::Int(0);
         }
         let removed = std::mem::take(&mut *self.removed.lock());
-        self.sub_bytes(removed.values().map(|image| image.bytes).sum());
+        removed.values().for_each(|image| self.uncount(image));
         drop(removed);
         while self.pop_table().is_some() {}
         self.free_spent();
@@ -321,8 +322,9 @@ impl SnapshotCut {
             shared_bytes: 0,
             is_postponed: false,
         };
-        image.bytes = image.cost(true);
-        self.add_bytes(image.bytes);
+        image.shared_bytes = image.cost(true);
+        self.retained_bytes
+            .fetch_add(image.shared_bytes, Ordering::Relaxed);
         self.removed.lock().insert(origin.id, image);
         // The order matters: add to `removed` first, then remove from `bigs`. The snapshot thread then always finds the
         // collection in at least one of the two maps.

@@ -13,7 +13,6 @@ use super::{KeyMeta, SnapshotError, SnapshotSink, WalkProgress, meta_of};
 use crate::cold::{ColdRead, ColdSweep, PartCursor};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
-use crate::encoding::undo::UndoLedger;
 use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Stripe};
 use crate::value::{Value, ValueMut, ValueRef};
@@ -326,7 +325,7 @@ impl<'k> Walker<'k> {
             self.cut.bigs.lock().remove(&id);
             let removed = self.cut.removed.lock().remove(&id);
             if let Some(image) = removed {
-                self.cut.sub_bytes(image.bytes);
+                self.cut.uncount(&image);
             }
             self.cut.free_spent();
         }
