@@ -21,6 +21,8 @@ use crate::error::{Result, failed};
 
 /// If a failover has lost the writes of a longer period, they can be restored, because clients have relied on them.
 const MAX_IGNORED_TAIL_MS: i64 = 60_000;
+/// Outside a cluster, a primary that archives for this long after a replica's promotion may not have been replaced.
+const MAX_HANDOVER_MS: i64 = 2000;
 
 /// The position in a shard's log at which a replay starts.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -104,15 +106,23 @@ pub fn choose_primary(segments: &mut Vec<StoredSegment>, until_ms: i64, choice: 
                 .or_insert((name.start_ms, name.end_ms, name.parent));
         (*start_ms, *end_ms) = (name.start_ms.min(*start_ms), name.end_ms.max(*end_ms));
     }
-    periods.retain(|_, (start_ms, end_ms, _)| (*start_ms..=*end_ms).contains(&until_ms));
+    let was_primary = |history| {
+        periods
+            .get(&history)
+            .is_some_and(|(start_ms, end_ms, _)| (*start_ms..=*end_ms).contains(&until_ms))
+    };
     let is_chosen =
         |history: u64| choice.is_some_and(|choice| choice.starts_with(&format!("{history:016x}")));
-    for (&child, &(start_ms, _, parent)) in &periods {
-        let is_rival =
-            |name: &SegmentName| name.history == parent && name.end_ms > start_ms && name.end > name.start;
+    for (&child, &(start_ms, _, parent)) in periods.iter().filter(|(_, (start_ms, ..))| *start_ms <= until_ms)
+    {
+        let is_rival = |name: &SegmentName| {
+            let tolerated_ms = if name.end > name.start { 0 } else { MAX_HANDOVER_MS };
+            name.history == parent && name.end_ms > start_ms + tolerated_ms
+        };
         if is_chosen(parent) {
             segments.retain(|segment| segment.name.history != child);
-        } else if periods.contains_key(&parent) && names.iter().any(is_rival) && !is_chosen(child) {
+        } else if was_primary(parent) && was_primary(child) && names.iter().any(is_rival) && !is_chosen(child)
+        {
             return Err(failed(format!(
                 "two servers were primaries at that time. Pass --history {parent:016x} for the old one, or --history \
                  {child:016x} for the replica that was promoted at {}",
@@ -286,11 +296,10 @@ impl Histories {
         });
         let (copies, originals): (Vec<_>, Vec<_>) =
             valid_parts.partition(|(segment, _)| segment.name.is_copy);
-        let promotions: BTreeMap<_, _> = lineage
-            .iter()
-            .filter_map(|(history, _)| self.originals(*history).next())
-            .filter(|first| first.name.is_promoted)
-            .map(|first| ((first.name.parent, first.name.fork), first.name.start_ms))
+        let promotions: BTreeMap<_, _> = self
+            .starts()
+            .filter(|start| start.is_promoted && lineage.iter().any(|(history, _)| *history == start.history))
+            .map(|start| ((start.parent, start.fork), start.start_ms))
             .collect();
         let mut chain = Chain::new(base);
         for (segment, end) in originals {
@@ -466,6 +475,22 @@ mod tests {
         assert_eq!(pieces(&names, 25), Some(vec![(1, 15)]));
         assert_eq!(pieces(&names, 35), Some(vec![(1, 15), (2, 40)]));
         assert_eq!(pieces(&names, 80), None);
+    }
+
+    #[test]
+    fn a_successor_that_has_archived_nothing_still_replaces_its_primary() {
+        let copy = SegmentName {
+            is_copy: true,
+            ..child(true, 30..40)
+        };
+        let third = SegmentName {
+            parent: 2,
+            fork: 40,
+            is_promoted: true,
+            ..segment(3, 40..60, 50..70)
+        };
+        let names = [segment(1, 0..15, 0..90), copy, third];
+        assert_eq!(pieces(&names, 60), Some(vec![(1, 15), (2, 40), (3, 60)]));
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub fn read(
         LogParser::new(chain.base.db, chain.base.offset),
         ProgressLine::new(),
     );
-    let mut last_mark_ms = chain.base.time_ms;
+    let (mut last_ms, mut last_offset) = (chain.base.time_ms, chain.base.offset);
     for (done, piece) in chain
         .pieces
         .iter()
@@ -64,14 +64,14 @@ pub fn read(
         let range =
             (piece.start - header.name.start) as usize..(piece.end.min(end) - header.name.start) as usize;
         header.marks.retain(|mark| {
-            // If an earlier offset is marked after the promotion too, the clocks differ, and the old primary's counts.
+            // If an earlier offset is marked after the promotion too, the clocks differ. The last writes then keep their mark.
             let is_outdated = mark.offset == piece.end
                 && piece
                     .replaced_ms
-                    .is_some_and(|ms| last_mark_ms < ms && ms <= mark.time_ms);
+                    .is_some_and(|ms| ms <= mark.time_ms && (last_ms < ms || last_offset == piece.end));
             let is_valid = (piece.start..=piece.end).contains(&mark.offset) && !is_outdated;
             if is_valid {
-                last_mark_ms = mark.time_ms;
+                (last_ms, last_offset) = (mark.time_ms, mark.offset);
             }
             is_valid
         });

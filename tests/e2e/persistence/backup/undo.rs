@@ -351,15 +351,24 @@ fn a_replaced_primary_that_still_archives_hides_no_writes() -> Result<()> {
     super::cluster::wait_for_reply(&new, "DBSIZE", ":1")?;
     archived(&[&old])?;
     run(&new, &["REPLICAOF NO ONE", "SET after 1"])?;
-    let (time, target) = (restorable_time(&[&old, &new])?, start(&[])?);
-    let backups = backup_tool(&["list", &path])?;
-    let first = backups
-        .as_array()
-        .and_then(|all| all.last()?["name"].as_str())
-        .unwrap();
-    restore(&path, &target, &["--until", &time, "--name", first])?;
-    assert_eq!(reply(&target, "DBSIZE")?, ":2");
+    archived(&[&old, &new])?;
     wait_for_log_status(&new, "ok")?;
     assert_eq!(count_backups(&path)?, 1, "{}", new.log());
+    let before_backup = restorable_time(&[&old, &new])?;
+    back_up(&old)?;
+    for time in [before_backup, restorable_time(&[&old, &new])?] {
+        assert_has(
+            &restore_error(&path, &start(&[])?, &["--until", &time])?,
+            "--history",
+        );
+        for (primary, keys) in [(&old, ":1"), (&new, ":2")] {
+            let (id, target) = (
+                ask::info(&mut primary.connect()?, "replication", "master_replid")?,
+                start(&[])?,
+            );
+            restore(&path, &target, &["--until", &time, "--history", &id])?;
+            assert_eq!(reply(&target, "DBSIZE")?, keys);
+        }
+    }
     Ok(())
 }
