@@ -38,7 +38,8 @@ scenarios!(kept, finds_nothing_new:
     killed_primaries,
     kills_during_migrations,
     reshard_with_two_databases,
-    shutdown_under_transactions
+    shutdown_under_transactions,
+    undo_during_a_partition
 );
 
 fn output(name: &str) -> PathBuf {
