@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{digest, info, number};
+use holdfast_tests::cgroup::Cgroup;
 use holdfast_tests::client::Client;
 use holdfast_tests::datasets;
 use holdfast_tests::replication::{assert_same, cut_link, follow, wait_for_link, wait_for_sync};
@@ -828,5 +829,29 @@ fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> 
             client.command("FAILOVER ABORT")?;
         }
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn swapdb_uses_the_disk_if_both_copies_do_not_fit() -> Result<()> {
+    let cgroup = Cgroup::new()?;
+    cgroup.limit_memory(384 << 20)?;
+    let options = Options::new()
+        .wrapper(&cgroup.wrapper())
+        .directive("repl-diskless-load", "swapdb");
+    let primary = Server::start(Role::Subject, &Options::new().directive("rdbcompression", "no"))?;
+    let replica = Server::start(Role::Subject, &options)?;
+    for (server, prefix) in [(&primary, "new"), (&replica, "old")] {
+        server
+            .connect()?
+            .text(&["DEBUG", "POPULATE", "25000", prefix, "8000"])?;
+    }
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica).with_context(|| replica.log())?;
+    assert_eq!(
+        replica.connect()?.command("EXISTS new:1 new:2 old:1")?,
+        Reply::Integer(2)
+    );
     Ok(())
 }

@@ -126,6 +126,7 @@ fn choose(replication: &Replication, link: &PrimaryLink) -> LoadMethod {
     let engine = &replication.engine;
     let unlimited = LoadMethod::Swap { ceiling: u64::MAX };
     match engine.config.repl_diskless_load() {
+        DisklessLoad::Swapdb if link.lacks_room.load(Ordering::Relaxed) => LoadMethod::Spool,
         DisklessLoad::Swapdb => unlimited,
         DisklessLoad::Auto | DisklessLoad::OnEmptyDb if engine.keyspace.is_empty() => unlimited,
         DisklessLoad::Auto => {
