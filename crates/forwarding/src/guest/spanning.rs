@@ -135,6 +135,7 @@ impl Guest {
                 .any(|(entry, _)| runs_script(entry))
                 .then(|| Arc::new(Mutex::new(session.stand_in()))),
             receipt: self.pending_receipt(self.kept.clone(), 0),
+            era: self.era,
             cancelled: cancelled.clone(),
             is_resumed: false,
             denials,

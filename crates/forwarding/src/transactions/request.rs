@@ -69,6 +69,8 @@ pub(crate) struct Job {
     /// The session for its scripts, if it has any.
     pub stand_in: Option<Arc<Mutex<Session>>>,
     pub receipt: Option<PendingReceipt>,
+    /// The number of this node's role changes when it accepted the request.
+    pub era: u64,
     /// Cancelled when a blocking command must no longer take an element.
     pub cancelled: CancellationToken,
     /// See [`Command::is_resumed`].
@@ -190,6 +192,10 @@ async fn transact(forwarding: &Arc<Forwarding>, jobs: &[Arc<Job>]) -> Result<Vec
         .retry_until(Some(Instant::now() + TERM_TIMEOUT), begin)
         .await;
     let mut request = begun.ok_or(Stop::Lost)??;
+    // While a job waited, another primary may have run its repetition, and this node may have been promoted again.
+    if jobs.iter().any(|job| job.era != engine.gate.era()) {
+        return Err(Stop::Lost);
+    }
     let mut earlier = EarlierAttempts::default();
     loop {
         let attempt = Attempt::new(

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use holdfast_tests::client::Client;
 use holdfast_tests::wait::wait_until;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -72,4 +73,32 @@ fn requests_take_effect_once_and_as_a_whole_despite_faults() -> Result<()> {
         .split_once("..")
         .context("HOLDFAST_SEEDS must look like 1..100")?;
     (first.parse()?..end.parse()?).try_for_each(|seed| run(seed).with_context(|| format!("seed {seed}")))
+}
+
+#[test]
+fn a_waiting_transaction_does_not_run_when_its_node_is_promoted_again() -> Result<()> {
+    let nodes = Nodes::start()?;
+    let connect = || Client::connect(nodes.addresses()[1]);
+    let (mut clients, mut reader) = ([connect()?, connect()?], connect()?);
+    reader.command("MSET {b}count 0 {a}count 0")?;
+    nodes.wait_until_no_transaction_is_open()?;
+    nodes.fail_over(0)?;
+    // The first transaction waits for the link, and the second waits for the first.
+    let cut = nodes.network.cut(3, 2);
+    for client in &mut clients {
+        client.pipeline(&[vec!["MULTI"], vec!["INCR", "{b}count"], vec!["INCR", "{a}count"]])?;
+        client.send(&["EXEC"])?;
+        assert_eq!(client.receive_within(Duration::from_millis(200))?, None);
+    }
+    nodes.fail_over(0)?;
+    drop(cut);
+    for client in &mut clients {
+        client.receive()?;
+    }
+    nodes.fail_over(0)?;
+    reader.command("MGET {b}count {a}count")?;
+    nodes.wait_until_no_transaction_is_open()?;
+    let count: u32 = reader.command("GET {b}count")?.text().unwrap_or("0").parse()?;
+    assert!(count <= 2, "{count}");
+    Ok(())
 }
