@@ -44,6 +44,9 @@ class Console:
         return self.page.locator(within).get_by_role("button", name=name, exact=True)
 
     def shows(self, text, within="main"):
+        if isinstance(text, str) and text[:1].isdigit():
+            # "1 element" must not match "101 elements".
+            text = re.compile(r"(?<!\d)" + r"\s+".join(map(re.escape, text.split())))
         expect(self.page.locator(within)).to_contain_text(text, use_inner_text=True)
 
     def answer(self, name):
