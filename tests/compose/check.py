@@ -201,27 +201,35 @@ def failed_shrink():
     scale(2)
 
 
-def down_with_a_dead_node():
-    """Too few nodes remain for a drain, so the extra nodes keep their data."""
+def dead_node():
     run("docker-compose", "kill", "node-3")
     operate("docker-compose", "down")
     assert not run("docker-compose", "ps", "--all", "--quiet")
-
-
-def dead_node():
-    down_with_a_dead_node()
     operate(*UP)
     assert status()["serving"]
 
 
 def forgotten_scale():
-    """After `grow`, this is the state of an operator who has used `--scale`."""
+    """After `grow`, this is the state of an operator who has used `--scale`, and whose extra nodes were not drained."""
     configure("EXTRA_NODES", 0)
-    down_with_a_dead_node()
+    run("docker-compose", "kill")
+    operate("docker-compose", "down")
     refused("cluster-check", *UP)
     assert "set EXTRA_NODES=6 in .env" in run("docker-compose", "logs", "cluster-check")
     scale(6)
     assert status()["serving"]
+
+
+def shrink_with_a_dead_node():
+    global shard_count
+    scale(2)
+    shard_count = 4
+    wait_until_healthy()
+    run("docker-compose", "kill", "node-3")
+    run("docker-compose", "rm", "--stop", "--force", "extra")
+    wait_for_writes()
+    scale(0)
+    shard_count = 3
 
 
 def assert_refused_everywhere(password):
@@ -284,9 +292,9 @@ def new_certificate():
         assert run(*cli(f"NODE_{node}"), "--cacert", new / "ca.crt", "PING") == "PONG"
 
 
-STEPS = [grow, dead_node, forgotten_scale, shrink, rolling_upgrade, lost_volume, lost_machine, drained_machine,
-         upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink, password, new_password, tls_mistakes, tls,
-         new_certificate]
+STEPS = [grow, dead_node, forgotten_scale, shrink, shrink_with_a_dead_node, rolling_upgrade, lost_volume, lost_machine,
+         drained_machine, upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink, password, new_password,
+         tls_mistakes, tls, new_certificate]
 
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()

@@ -47,7 +47,11 @@ impl Situation<'_> {
                 .filter(|group| self.may_get_data(group.primary()));
             let nodes = members().chain(idle.flat_map(|group| &group.members));
             let usable = nodes.filter(|node| !self.intent.is_draining(node.id) && !self.is_lost(node));
-            target = target.min(shape.min_shards.max(usable.count() / (shape.replicas + 1)));
+            // A stop cannot be refused, and one shard too few is better than a shard without nodes.
+            let mut departures = self.intent.departures.values();
+            let has_stop = departures.any(|departure| departure.cause == DepartureCause::Stop);
+            let fewest = shape.min_shards.saturating_sub(has_stop.into());
+            target = target.min(fewest.max(usable.count() / (shape.replicas + 1)));
         }
         target.max(1)
     }

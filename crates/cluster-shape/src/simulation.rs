@@ -3,7 +3,7 @@
 
 mod world;
 
-use holdfast_cluster_state::state::DepartureCause::Drain;
+use holdfast_cluster_state::state::DepartureCause::{Drain, Stop};
 use holdfast_cluster_state::state::testing::node;
 use rand::RngExt;
 
@@ -285,4 +285,24 @@ fn draining_one_node_removes_a_shard_only_if_the_node_is_dead() {
     world.request(drain([2])).unwrap();
     world.settle();
     world.assert_shape(3);
+}
+
+#[test]
+fn stopping_nodes_are_drained_although_another_node_is_missing() {
+    for seed in seeds() {
+        let mut world = World::new(seed, 3, 2);
+        let extra = Vec::from_iter((0..2 + 2 * (seed % 3) as u8).map(|n| world.join(n % 3)));
+        world.settle();
+        let dead = node(world.rng.random_range(1..=6));
+        world.down.insert(dead);
+        world.run(2 * DELAY_SECONDS);
+        world.stopping.extend(&extra);
+        world.request(ShapeRequest::Drain(extra.clone(), Stop)).unwrap();
+        world.settle();
+        assert!(extra.iter().all(|id| !world.state.nodes.contains_key(id)));
+
+        world.join(0);
+        world.settle();
+        world.assert_shape(3);
+    }
 }

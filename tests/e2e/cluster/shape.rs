@@ -70,6 +70,29 @@ fn the_shards_double_and_shrink_again_on_sigterm() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_scale_down_after_the_loss_of_a_node_keeps_serving() -> Result<()> {
+    let mut cluster = start(
+        2,
+        &[("cluster-shards", "auto"), ("cluster-drain-on-sigterm", "yes")],
+    )?;
+    let writes = write(&cluster)?;
+    launch(&mut cluster, 4..6)?;
+    wait_for_shape(&cluster, 3, 6)?;
+    expect(&cluster, "CLUSTER INFO", "cluster_raft_voters:5")?;
+    cluster.kill(3);
+    json(&cluster, &format!("CLUSTER DRAIN {}", cluster.id(3)))?;
+    wait_for_shape(&cluster, 2, 5)?;
+
+    terminate_together(&mut cluster, 4..6)?;
+    let status = json(&cluster, "CLUSTER STATUS")?;
+    assert_eq!(list(&status["shards"]).len(), 1, "{status}");
+    launch(&mut cluster, [4])?;
+    wait_for_shape(&cluster, 2, 4)?;
+    verify(&cluster, writes)
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_rolling_restart_without_volumes_loses_nothing() -> Result<()> {
     let mut cluster = start(1, &[("cluster-shards", "1")])?;
     launch(&mut cluster, [2])?;

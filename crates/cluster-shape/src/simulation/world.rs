@@ -32,6 +32,8 @@ pub(super) struct World {
     pub bug: Option<Bug>,
     pub delay_seconds: u64,
     pub down: BTreeSet<NodeId>,
+    /// The nodes that have received SIGTERM, and wait for their drain.
+    pub stopping: BTreeSet<NodeId>,
     pub own_keys: BTreeSet<NodeId>,
     pub steps: Vec<Step>,
     seed: u64,
@@ -55,6 +57,7 @@ impl World {
             bug: None,
             delay_seconds: DELAY_SECONDS,
             down: BTreeSet::new(),
+            stopping: BTreeSet::new(),
             own_keys: BTreeSet::new(),
             steps: Vec::new(),
             seed,
@@ -255,6 +258,7 @@ impl World {
                     health,
                     has_keys,
                     used_bytes,
+                    wants_to_leave: self.stopping.contains(&id),
                     ..NodeFacts::default()
                 },
             );

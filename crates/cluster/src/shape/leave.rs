@@ -18,8 +18,11 @@ use crate::plane::PlaneError;
 
 /// Time for the other nodes of a scale-down to get their signals. Also the interval between later checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Time after which a drain that cannot proceed is given up.
-const BLOCKED_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which a drain that cannot proceed is given up. It exceeds the default `cluster-heal-delay`, because a drain
+/// may have to wait until a dead node counts as lost.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(90);
+/// A scale-down proceeds although the remaining nodes are this many too few for the shape, for example because one is dead.
+const MAX_MISSING_NODES: usize = 1;
 /// A spare stays a member if fewer nodes would remain, because the cluster needs its vote.
 const MIN_VOTERS: usize = 3;
 
@@ -35,7 +38,7 @@ pub async fn drain_before_exit(cluster: &Arc<Cluster>) {
 
 async fn drain(cluster: &Arc<Cluster>) -> Result<(), String> {
     let first = cluster.view();
-    check_room(&first.state, first.state.nodes.len().saturating_sub(1))?;
+    check_room(&first.state, first.state.nodes.len().saturating_sub(1), 0)?;
     let has_left = || (cluster.view().state.cluster != first.state.cluster).then_some(());
     let mut possible_at = Instant::now();
     loop {
@@ -73,7 +76,7 @@ fn nodes_to_drain(view: &View, facts: &Facts) -> Result<Vec<NodeId>, &'static st
     let is_under_way = leaving.iter().any(|id| state.intent.is_draining(*id));
     // During a drain, a node that restarts is no reason to give up.
     staying.retain(|id| is_under_way || facts.of(*id).health > Health::Down);
-    let shard_size = check_room(state, staying.len())?;
+    let shard_size = check_room(state, staying.len(), MAX_MISSING_NODES)?;
     let shard = view.my_node_group().filter(|group| state.has_slots(group.id));
     if let Some(shard) = shard.filter(|shard| shard.members().all(|id| !staying.contains(&id))) {
         leaving.extend(shard.members());
@@ -85,15 +88,16 @@ fn nodes_to_drain(view: &View, facts: &Facts) -> Result<Vec<NodeId>, &'static st
         .ok_or("fewer nodes are stopping than a shard has")
 }
 
-/// Checks that `staying` nodes can keep the shape. Returns the number of nodes in a shard.
-fn check_room(state: &ClusterState, staying: usize) -> Result<usize, &'static str> {
+/// Checks that `staying` nodes are enough for a shard, and at most `missing` too few for the shape. Returns the number of nodes
+/// in a shard.
+fn check_room(state: &ClusterState, staying: usize, missing: usize) -> Result<usize, &'static str> {
     let shape = state
         .intent
         .shape
         .filter(|_| !state.intent.is_paused)
         .ok_or("the cluster has no shape, or is paused")?;
     let shard_size = shape.replicas + 1;
-    (staying >= shape.min_shards * shard_size)
+    (staying >= shard_size && staying + missing >= shape.min_shards * shard_size)
         .then_some(shard_size)
         .ok_or("the nodes that keep running are too few for the shape")
 }
