@@ -667,9 +667,10 @@ table! {
         "Send fewer packets to replicas, at the cost of higher latency.");
     ReplDisklessLoad, repl_diskless_load: DisklessLoad => Directive::new("repl-diskless-load", choice(), "auto",
         "How a replica loads a full synchronization. `swapdb` serves the old data meanwhile, and needs memory for \
-         both. `disabled` stores the snapshot on disk, drops the old data, and then loads. `auto` is `swapdb` if \
-         both fit in `maxmemory` and the container's limit, and `on-empty-db` if there is no old data; otherwise \
-         they are `disabled`. `flushdb` and `flush-before-load` drop the old data first, and need no disk.");
+         both. If that runs out, the next attempt uses the disk. `disabled` stores the snapshot on disk, drops the \
+         old data, and then loads. `auto` is `swapdb` if both fit in `maxmemory` and the container's limit, and \
+         `on-empty-db` if there is no old data; otherwise they are `disabled`. `flushdb` and `flush-before-load` \
+         drop the old data first, and need no disk.");
     ReplDisklessSync, repl_diskless_sync: bool => Directive::new("repl-diskless-sync", BOOL, "yes",
         "Send a full synchronization without a file.");
     ReplDisklessSyncDelay, repl_diskless_sync_delay: Duration =>
