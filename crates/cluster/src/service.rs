@@ -5,7 +5,6 @@
 //! Must not know: HTTP.
 
 use std::collections::BTreeMap;
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +22,8 @@ use crate::{Cluster, stall};
 
 /// How long a report for an operator waits for the answer of another node.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node reports an outage only if it still exists after this time. A planned failover or a backup pauses writes for less.
+const MIN_OUTAGE: Duration = Duration::from_millis(500);
 /// The reason that a server gives during its shutdown.
 pub const SHUTTING_DOWN: &str = "The server is shutting down.";
 const NO_ANSWER: &str = "no answer, and no replica has taken over";
@@ -81,9 +82,17 @@ impl Request for ProblemRequest {
 
 /// Starts to report this node's problem to other nodes.
 pub(crate) fn serve(cluster: &Arc<Cluster>) {
-    cluster.calls.serve(cluster, |cluster, ProblemRequest| {
-        ready(own_problem(&cluster.replication, Some(&cluster)))
-    });
+    cluster
+        .calls
+        .serve(cluster, |cluster, ProblemRequest| async move {
+            let check = || own_problem(&cluster.replication, Some(&cluster));
+            let first = check()?;
+            if first.state <= ServiceState::Degraded {
+                return Some(first);
+            }
+            tokio::time::sleep(MIN_OUTAGE).await;
+            check()
+        });
 }
 
 /// Gathers the problems of the whole cluster. Needs no worker and locks no keys.

@@ -328,3 +328,16 @@ fn only_a_lasting_imbalance_moves_slots() -> Result<()> {
     assert!(began.elapsed().as_secs() >= 10, "{:?}", began.elapsed());
     Ok(())
 }
+
+#[test]
+fn a_short_pause_is_no_outage() -> Result<()> {
+    let cluster = start(1, &[("cluster-shards", "1")])?;
+    let status = wait_for_status(&cluster, "it serves", |status| status["serving"] == true)?;
+    let primary = &cluster[node_of(&cluster, &status["shards"][0]["primary"])?];
+    for (ms, is_outage) in [(400, false), (600_000, true)] {
+        text(primary, &format!("CLIENT PAUSE {ms} WRITE"))?;
+        let status = text(primary, "CLUSTER STATUS")?;
+        assert_eq!(status.contains("Writes are paused"), is_outage, "{status}");
+    }
+    Ok(())
+}
