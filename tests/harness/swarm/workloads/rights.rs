@@ -102,12 +102,21 @@ fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, user: &s
             .is_ok_and(|reply| matches!(reply, Some(Reply::Integer(_))))
         {
             let detail = format!("{user} on node {}, on {how}", connection.node);
+            let removal = (!is_member(admin, connection.node)).then_some(Cause::NodeRemoved(connection.node));
             admin.shared.suspect(
                 Check::Rights,
                 "a removed right still works",
                 detail,
-                &[Cause::NodeRemoved(connection.node)],
+                removal.as_slice(),
             );
         }
     }
+}
+
+/// Returns `false` if the node runs alone or does not answer. A node that has left its cluster keeps the users that it had then.
+fn is_member(admin: &Session<'_>, node: usize) -> bool {
+    let mut session = admin.shared.admin_session().through(node);
+    let reply = session.try_call("", &[command("CLUSTER STATUS")]).reply();
+    let status = reply.and_then(|reply| serde_json::from_slice::<serde_json::Value>(reply.bytes()?).ok());
+    status.is_some_and(|status| status["nodes"].get(1).is_some())
 }
