@@ -15,6 +15,10 @@ use crate::swarm::loss::{Ending, Failure};
 use crate::swarm::run::{Run, maxmemory};
 use crate::swarm::scenario::Step;
 use crate::swarm::session::{PASSWORD, command};
+use crate::wait::poll_until;
+
+/// The step `failback` tries its second failover for this long.
+const FAILBACK_WINDOW: Duration = Duration::from_secs(2);
 
 pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     StepKind::new("bgsave", "", Node, |run, _, node| {
@@ -33,6 +37,8 @@ pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     // The primary closes the connections of its replicas.
     StepKind::new("drop-replicas", "replicas", Shard, drop_replicas),
     StepKind::new("failover", "replicas", Shard, failover).weight(4),
+    // The old primary takes its role back as soon as it can.
+    StepKind::new("failback", "cluster replicas", Shard, fail_over_and_back).weight(2),
     StepKind::new("forced-failover", "cluster replicas", Shard, |run, step, _| {
         run.cause(Cause::Outage);
         run.events.failures.push(Failure::ForcedFailover);
@@ -210,6 +216,17 @@ fn failover(run: &mut Run<'_>, step: &Step, primary: usize) -> Result<bool> {
     );
     cluster.set_at_next_start(replica, "replicaof", "no one");
     run.layout = run.ask_layout()?;
+    Ok(true)
+}
+
+fn fail_over_and_back(run: &mut Run<'_>, step: &Step, primary: usize) -> Result<bool> {
+    if !are_up(run, &[primary]) || !promote(run, step, "CLUSTER FAILOVER")? {
+        return Ok(false);
+    }
+    // The old primary refuses until it is a replica.
+    if poll_until(FAILBACK_WINDOW, || Ok(run.call(primary, "CLUSTER FAILOVER").ok()))?.is_none() {
+        run.note("the old primary has not taken over again");
+    }
     Ok(true)
 }
 
