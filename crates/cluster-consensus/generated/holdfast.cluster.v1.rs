@@ -181,6 +181,9 @@ pub struct Process {
     /// index of the last entry in its log
     #[prost(uint64, tag = "5")]
     pub last_index: u64,
+    /// the log file is on another machine or device than before, or the machine has restarted
+    #[prost(bool, tag = "6")]
+    pub has_new_mount: bool,
 }
 /// The answer to a process whose messages are ignored. Without one of the reasons below, the reason is the envelope's
 /// `cluster_level`.
@@ -1224,6 +1227,9 @@ pub struct NodeMeta {
     /// the longest role lease from this node that may still be valid
     #[prost(uint64, tag = "44")]
     pub role_lease_ms: u64,
+    /// identifies the kernel and the device of the last process that a leader has accepted
+    #[prost(fixed64, tag = "45")]
+    pub mount_id: u64,
 }
 /// What a call asks for. It is the first byte of the request. The rest is the type in parentheses, encoded with postcard
 /// (crates/cluster/src/calls.rs). A change to such a type needs a new service.

@@ -151,6 +151,7 @@ pub fn restore_all_nodes(seed: u64) -> Result<(), String> {
         commit(&mut world, node, &format!("s{node}"))?;
         let mut copy = copy_of(&mut world, node);
         copy.file_id -= world.random.random_range(0..2);
+        copy.mount_id += world.random.random_range(0..2);
         copies.push(copy);
     }
     // The cluster goes back in time as a whole.
@@ -159,6 +160,28 @@ pub fn restore_all_nodes(seed: u64) -> Result<(), String> {
         restore(&mut world, node, copy);
     }
     (0..5).for_each(|node| world.start(node));
+    wait_until_healthy(&mut world)
+}
+
+/// Reboots the machines of one to five nodes, which changes their mounts. The cluster must elect a leader without the last
+/// of them, and serve again.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn reboot_machines(seed: u64) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    let last = (seed % 5) as usize;
+    for node in 0..=last {
+        world.machines[node].persists = true;
+        world.kill(node);
+        let store = &mut world.machines[node].store;
+        let mut files = store.load().expect("a disk in memory");
+        files.mount_id += 1;
+        store.replace(files);
+    }
+    (0..last).for_each(|node| world.start(node));
+    world.until(5 * SECOND, "a leader", |world| world.leader().is_some())?;
+    world.start(last);
     wait_until_healthy(&mut world)
 }
 
@@ -229,7 +252,8 @@ pub fn return_during_an_election(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-/// Starts a copy of a running node. The copy must halt, and nothing else may change.
+/// Starts a copy of a running node. The copy must halt, and nothing else may change. With an odd seed, the copy is a
+/// clone of the volume.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
@@ -238,17 +262,17 @@ pub fn start_a_copy(seed: u64, is_buggy: bool) -> Result<(), String> {
     world.run(SECOND);
     let original = (seed % 5) as usize;
     let mut files = copy_of(&mut world, original);
+    files.file_id -= seed % 2;
+    files.mount_id += 1;
     // With the original's configuration, the copy announces the original's address and never gets a reply.
     let has_same_address = is_buggy || seed.is_multiple_of(3);
     let is_leader = world.leader() == Some(original);
     let copy = world.add();
     if has_same_address {
         world.machines[copy].place = original;
-    } else {
-        files.file_id -= seed % 2;
     }
     if is_buggy {
-        world.seeded_bug = Some(|envelope| envelope.process.get_or_insert_default().has_copied_log = false);
+        world.seeded_bug = Some(|envelope| envelope.process.get_or_insert_default().has_new_mount = false);
     }
     if !is_leader && world.random.random() {
         // Only the leader can notice the copy.

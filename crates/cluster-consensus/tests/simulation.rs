@@ -181,7 +181,14 @@ fn a_restored_voter_does_not_help_to_lose_an_entry() {
 
 #[test]
 fn a_copy_of_a_running_node_is_refused_and_disturbs_nothing() {
-    check_with_seeded_bug(15, simulation::copies::start_a_copy, "was not agreed on");
+    check_with_seeded_bug(15, simulation::copies::start_a_copy, "considers other nodes dead");
+}
+
+#[test]
+fn rebooted_machines_rejoin() {
+    for seed in 1..=10 {
+        assert_eq!(simulation::copies::reboot_machines(seed), Ok(()), "seed {seed}");
+    }
 }
 
 #[test]

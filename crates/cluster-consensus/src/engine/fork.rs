@@ -58,6 +58,7 @@ pub fn fork(restored: Restored, name: &ForkName) -> Result<Restored, Malformed> 
             cluster: state.cluster.to_string(),
             peers: Vec::new(),
             file_id: restored.file_id,
+            mount_id: restored.mount_id,
             ..meta
         }),
         hard_state: Some(proto::HardState {
@@ -77,5 +78,6 @@ pub fn fork(restored: Restored, name: &ForkName) -> Result<Restored, Malformed> 
         }),
         entries: Vec::new(),
         file_id: restored.file_id,
+        mount_id: restored.mount_id,
     })
 }

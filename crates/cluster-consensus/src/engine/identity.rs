@@ -4,12 +4,13 @@
 //!
 //! ```text
 //! the restart counter was used before          the files are old: the process must raise its counter
-//! same address and same log file               a restart: accepted at once
+//! same address, log file and mount             a restart: accepted at once
 //! otherwise, the known process is silent       a move or a restore: accepted after a wait
 //! otherwise, the known process keeps running   a copy: refused
 //! ```
 //!
-//! The wait is short for the same log file, whose lock shows that the known process has ended. For a copy of the file, it
+//! On the same mount, the file's lock shows that the known process has ended. A clone of the volume has the same file on
+//! another mount, and so does a node after a reboot. The wait is short for the same file. For a copy of the file, it
 //! lasts until the slot lease of the known process has expired.
 //!
 //! A new leader knows no process yet, and neither do the voters that elect it. They ignore a process that may be a copy
@@ -54,6 +55,8 @@ pub(super) struct Identity {
     file_id: u64,
     /// While the file is such a copy: the term and index of the last log entry of each voter that has reported them.
     logs: BTreeMap<RaftId, (u64, u64)>,
+    /// Identifies the mount of the log file. `NodeMetadata::mount_id` gets it when a leader accepts this process.
+    mount_id: u64,
     /// The ID of each member's original process, and the time of its last message on the `patient` clock.
     originals: BTreeMap<RaftId, (u64, u64)>,
     /// The ID of the last process that was accepted as a leader.
@@ -94,12 +97,13 @@ pub(super) struct AcceptedProcess {
 }
 
 impl Identity {
-    pub(super) fn new(process: u64, file_id: u64) -> Self {
+    pub(super) fn new(process: u64, file_id: u64, mount_id: u64) -> Self {
         Self {
             process,
             is_confirmed: false,
             catch_up_index: None,
             file_id,
+            mount_id,
             logs: BTreeMap::new(),
             originals: BTreeMap::new(),
             leader_process: 0,
@@ -129,6 +133,11 @@ fn used_restart_counter(state: &ClusterState, node: &Node) -> u64 {
     proposed.max(led.map(|group| group.incarnation)).unwrap_or(0)
 }
 
+/// Returns `true` if the process has locked the file that its predecessor had locked, so the predecessor has ended.
+fn holds_same_lock(process: proto::Process) -> bool {
+    !process.has_copied_log && !process.has_new_mount
+}
+
 /// Returns `true` if every future leader can tell the process with the restart counter `boot` from earlier processes.
 pub(super) fn is_on_record(state: &ClusterState, node: &Node, boot: u64) -> bool {
     boot == 1 || state.nodes.len() == 1 || used_restart_counter(state, node) >= boot
@@ -142,6 +151,7 @@ impl ConsensusEngine {
             boot: self.meta.boot,
             is_unconfirmed: !self.identity.is_confirmed,
             has_copied_log: self.has_copied_log(),
+            has_new_mount: self.meta.mount_id != self.identity.mount_id,
             last_index: self.raft.raft.raft_log.last_index(),
         }
     }
@@ -155,7 +165,7 @@ impl ConsensusEngine {
         let Some(node) = self.member(envelope.from).filter(has_address) else {
             return false;
         };
-        let is_restart = !process.has_copied_log && BusAddress::from(&node.endpoint) == at.into();
+        let is_restart = holds_same_lock(process) && BusAddress::from(&node.endpoint) == at.into();
         let is_replaced = process.boot < used_restart_counter(&self.state, node);
         let doubt_ms = self.doubt_ms(process.has_copied_log || is_replaced);
         let original = self.identity.originals.get(&envelope.from).copied();
@@ -388,7 +398,7 @@ impl ConsensusEngine {
             return false;
         }
         let is_same_address = self.learned.get(&from).map(BusAddress::from) == Some(at.into());
-        let is_restart = is_same_address && !process.has_copied_log;
+        let is_restart = is_same_address && holds_same_lock(process);
         let is_silent = now.saturating_sub(known.last_contact) >= doubt_ms;
         if !is_restart && (!is_silent || may_serve) {
             known
@@ -487,6 +497,10 @@ impl ConsensusEngine {
     pub(super) fn confirm(&mut self, applied: u64) {
         if !std::mem::replace(&mut self.identity.is_confirmed, true) {
             self.out.events.push(ConsensusEvent::Confirmed);
+        }
+        if self.meta.mount_id != self.identity.mount_id {
+            self.meta.mount_id = self.identity.mount_id;
+            self.persist_meta(false);
         }
         // Keep the first index as the goal, because a follower may never reach the newest one of a busy leader.
         if self.has_copied_log() && self.state.index >= *self.identity.catch_up_index.get_or_insert(applied) {

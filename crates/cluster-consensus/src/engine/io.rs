@@ -313,6 +313,8 @@ pub struct Restored {
     pub entries: Vec<proto::LogEntry>,
     /// Identifies the file that the state was read from. A copy of the file has another value.
     pub file_id: u64,
+    /// Identifies the running kernel and the file's device. The file's lock excludes only processes with the same value.
+    pub mount_id: u64,
 }
 
 /// Randomly generated IDs for a node's first start.

@@ -35,6 +35,8 @@ pub(super) struct NodeMetadata {
     pub(super) role_lease_ms: u64,
     /// Identifies the last log file that was known to be complete. See the `identity` module.
     pub(super) file_id: u64,
+    /// The `Restored::mount_id` of the last process that a leader has accepted.
+    pub(super) mount_id: u64,
     /// True if an operator has removed the node from a cluster, and it has not joined one since.
     pub(super) stays_out: bool,
     /// True if a cluster has ever removed this node. Its files may then have outdated keys.
@@ -100,6 +102,7 @@ impl ConsensusEngine {
             fence_ms: meta.fence_ms,
             role_lease_ms: meta.role_lease_ms,
             file_id: meta.file_id,
+            mount_id: meta.mount_id,
             stays_out: meta.stays_out,
             was_removed: meta.was_removed,
             safe_index: self.serving.safe_index,
@@ -146,6 +149,7 @@ pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<NodeMetadata, Malfor
         fence_ms: meta.fence_ms,
         role_lease_ms: meta.role_lease_ms,
         file_id: meta.file_id,
+        mount_id: meta.mount_id,
         stays_out: meta.stays_out,
         was_removed: meta.was_removed,
     })

@@ -231,6 +231,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
         snapshot: Some(wire::encode_snapshot(&log.snapshot)),
         entries: Vec::new(),
         file_id: restored.file_id,
+        mount_id: restored.mount_id,
     })
 }
 

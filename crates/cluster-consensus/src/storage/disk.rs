@@ -190,6 +190,7 @@ impl DiskStore {
             snapshot: get::<proto::Snapshot>(cipher, &kept, SNAPSHOT)?,
             entries: Vec::new(),
             file_id: file_id(&self.path).map_err(failed)?,
+            mount_id: mount_id(&self.path).map_err(failed)?,
         };
         for record in log.iter().map_err(failed)? {
             let (index, bytes) = record.map_err(failed)?;
@@ -306,6 +307,14 @@ fn file_id(path: &Path) -> std::io::Result<u64> {
         .ok()
         .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     Ok(file.ino().rotate_left(32) ^ created.unwrap_or_default().as_nanos() as u64)
+}
+
+/// Returns a number that differs for a clone of the file's volume, and after a reboot. It combines the device number with the
+/// kernel's boot ID (see random(4)), if that can be read.
+fn mount_id(path: &Path) -> std::io::Result<u64> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let boot = u128::from_str_radix(&boot.trim().replace('-', ""), 16).unwrap_or_default();
+    Ok(boot as u64 ^ std::fs::metadata(path)?.dev())
 }
 
 /// The kind of content in a file, judged by its first bytes.
@@ -516,7 +525,7 @@ mod tests {
                 memory.write(batch).unwrap();
             }
             let found = disk.load().unwrap();
-            let expected = Restored { file_id: found.file_id, ..memory.load().unwrap() };
+            let expected = Restored { file_id: found.file_id, mount_id: found.mount_id, ..memory.load().unwrap() };
             prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"));
             drop(disk);
             let found = DiskStore::open(&path).unwrap().load().unwrap();

@@ -65,6 +65,7 @@ fn perform(disk: &mut Restored, persist: Persist) {
     if persist.reset {
         *disk = Restored {
             file_id: disk.file_id,
+            mount_id: disk.mount_id,
             ..Restored::default()
         };
     }

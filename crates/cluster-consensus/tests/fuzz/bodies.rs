@@ -249,6 +249,7 @@ pub fn log(data: &[u8]) {
         })
         .collect(),
         file_id: 0,
+        mount_id: 0,
     };
     if let Ok(kept) = describe(&restored) {
         assert_eq!(kept.state.check(), Ok(()));
