@@ -210,9 +210,9 @@ def dead_node():
 
 
 def forgotten_scale():
-    """After `grow`, this is the state of an operator who has used `--scale`, and whose extra nodes were not drained."""
+    """After `grow`, this is the state of an operator who has used `--scale`. Too few nodes remain for a drain."""
     configure("EXTRA_NODES", 0)
-    run("docker-compose", "kill")
+    run("docker-compose", "kill", "node-3", "node-4")
     operate("docker-compose", "down")
     refused("cluster-check", *UP)
     assert "set EXTRA_NODES=6 in .env" in run("docker-compose", "logs", "cluster-check")

@@ -70,7 +70,10 @@ impl<'s> Situation<'s> {
                 "slot {slot} is being moved by another tool. Let it finish, or run redis-cli --cluster fix"
             ));
         }
-        if let Some(shard) = self.retiring.first() {
+        // Start with the nodes that wait for their drain. Another shard may be kept once they have left.
+        let can_wait =
+            |shard: &&Shard<'_>| !shard.members.iter().any(|node| self.intent.is_draining(node.id));
+        if let Some(shard) = self.retiring.iter().min_by_key(can_wait) {
             return self.vacate(shard, max_bytes);
         }
         let finish = || {

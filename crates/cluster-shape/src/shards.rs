@@ -48,7 +48,7 @@ impl Situation<'_> {
             let nodes = members().chain(idle.flat_map(|group| &group.members));
             let usable = nodes.filter(|node| !self.intent.is_draining(node.id) && !self.is_lost(node));
             // A stop cannot be refused, and one shard too few is better than a shard without nodes.
-            let mut departures = self.intent.departures.values();
+            let mut departures = members().filter_map(|node| self.departure(node));
             let has_stop = departures.any(|departure| departure.cause == DepartureCause::Stop);
             let fewest = shape.min_shards.saturating_sub(has_stop.into());
             target = target.min(fewest.max(usable.count() / (shape.replicas + 1)));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_shape::{Facts, Health, ShapeRequest};
 use holdfast_cluster_state::NodeId;
-use holdfast_cluster_state::state::{ClusterState, DepartureCause, View};
+use holdfast_cluster_state::state::{ClusterState, DepartureCause, NodeGroup, View};
 
 use super::survey::{REPORT_TIMEOUT, Survey};
 use crate::Cluster;
@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a drain that cannot proceed is given up. It exceeds the default `cluster-heal-delay`, because a drain
 /// may have to wait until a dead node counts as lost.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(90);
-/// A scale-down proceeds although the remaining nodes are this many too few for the shape, for example because one is dead.
+/// If a shard would otherwise stop, a scale-down proceeds although the remaining nodes are this many too few for the shape.
 const MAX_MISSING_NODES: usize = 1;
 /// A spare stays a member if fewer nodes would remain, because the cluster needs its vote.
 const MIN_VOTERS: usize = 3;
@@ -76,9 +76,13 @@ fn nodes_to_drain(view: &View, facts: &Facts) -> Result<Vec<NodeId>, &'static st
     let is_under_way = leaving.iter().any(|id| state.intent.is_draining(*id));
     // During a drain, a node that restarts is no reason to give up.
     staying.retain(|id| is_under_way || facts.of(*id).health > Health::Down);
-    let shard_size = check_room(state, staying.len(), MAX_MISSING_NODES)?;
+    let would_stop =
+        |group: &&NodeGroup| state.has_slots(group.id) && group.members().all(|id| !staying.contains(&id));
+    let is_urgent = is_under_way || state.node_groups.values().any(|group| would_stop(&group));
+    let missing = if is_urgent { MAX_MISSING_NODES } else { 0 };
+    let shard_size = check_room(state, staying.len(), missing)?;
     let shard = view.my_node_group().filter(|group| state.has_slots(group.id));
-    if let Some(shard) = shard.filter(|shard| shard.members().all(|id| !staying.contains(&id))) {
+    if let Some(shard) = shard.filter(would_stop) {
         leaving.extend(shard.members());
         return Ok(leaving);
     }
