@@ -56,6 +56,8 @@ const REPLICAS: Duration = Duration::from_millis(1000);
 /// A migration ends by pausing writes while it sends the last changes. To keep the pause short, its estimated length
 /// must not exceed `elapsed / HANDOFF_TIME_DIVISOR`. Here, `elapsed` is the time spent sending changes so far.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
+/// An attempt at the handoff that takes this long is logged.
+const SLOW_HANDOFF: Duration = Duration::from_secs(1);
 
 /// The reason a migration attempt failed.
 #[derive(Debug, thiserror::Error)]
@@ -402,7 +404,13 @@ impl<'a> ExportAttempt<'a> {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
-            if self.transfer_ownership(&mut rest)? {
+            let handoff_began = Instant::now();
+            let is_done = self.transfer_ownership(&mut rest);
+            let paused = handoff_began.elapsed();
+            if paused >= SLOW_HANDOFF {
+                tracing::warn!("Migration {id} has delayed writes to its slots for {paused:.1?}");
+            }
+            if is_done? {
                 return Ok(());
             }
         }
