@@ -97,14 +97,16 @@ fn log_disconnect(replication: &Replication, link: &PrimaryLink, reached: LinkSt
         (LinkState::Connected, LinkError::Io(error)) => format!("Connection with master lost. {error}"),
         (_, broken) => broken.to_string(),
     };
-    let primary = match replication.engine.routing.get().zip(link.node) {
-        Some((routing, node)) => routing.view().state.name_of(node),
-        None => format!("{}:{}", link.host, link.port),
-    };
+    let primary = node_name(replication, link).unwrap_or_else(|| format!("{}:{}", link.host, link.port));
     tracing::warn!(%primary, reached = reached.name(), "{line}");
     if reached == LinkState::Connected && !broken.invalidates_history() {
         tracing::info!("Caching the disconnected master state.");
     }
+}
+
+/// Returns the primary's name in the cluster, or `None` outside a cluster.
+fn node_name(replication: &Replication, link: &PrimaryLink) -> Option<String> {
+    Some(replication.engine.routing.get()?.view().state.name_of(link.node?))
 }
 
 /// Runs one connection to the primary until it ends.
@@ -113,7 +115,8 @@ fn follow(
     link: &Arc<PrimaryLink>,
     pace: &mut ReconnectBackoff,
 ) -> Result<std::convert::Infallible, LinkError> {
-    tracing::info!("Connecting to MASTER {}:{}", link.host, link.port);
+    let primary = node_name(replication, link).map(tracing::field::display);
+    tracing::info!(primary, "Connecting to MASTER {}:{}", link.host, link.port);
     link.set_state(LinkState::Connecting, replication.engine.steady_ms());
     let shaken = holdfast_base_threads::control::block_on(async {
         tokio::select! {
