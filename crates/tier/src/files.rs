@@ -40,7 +40,7 @@ const MARKER_TEXT: &str = "The append only file refers to the segments in this d
 pub enum AofNeed {
     /// It does not.
     No,
-    /// A base that does is replacing one that does not, or the reverse.
+    /// A rewrite is replacing the base, and only one of the two bases refers to it.
     Maybe,
     /// It does, so a base that does not is the wrong file.
     Yes,
