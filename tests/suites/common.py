@@ -25,6 +25,9 @@ FORWARDED = (
     {"nargs": "?", "type": int, "const": 1, "metavar": "SHARDS", "help": "use the standalone port of a replica in a cluster"},
 )
 
+# Many container images set this. Each program of a suite would then compile all its libraries again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+
 
 def arguments(description, *more):
     """Parses the command line: the server, the download folder, and suite-specific options."""
@@ -53,7 +56,7 @@ def alone(name):
         yield
 
 
-def venv(folder, packages, *pip_options):
+def venv(folder, packages):
     """Creates a virtual environment with these packages and their dependencies. Rebuilds it when the list changes."""
     folder = pathlib.Path(folder)
     python = folder / "bin/python"
@@ -62,7 +65,8 @@ def venv(folder, packages, *pip_options):
     if not (stamp.exists() and stamp.read_text() == wanted):
         shutil.rmtree(folder, ignore_errors=True)
         run(sys.executable, "-m", "venv", folder)
-        run(python, "-m", "pip", "install", "--quiet", *pip_options, *packages)
+        # The tests import few of the installed modules, so Python compiles those when it needs them.
+        run(python, "-m", "pip", "install", "--quiet", "--no-compile", *packages)
         stamp.write_text(wanted)
     return python
 
