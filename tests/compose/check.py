@@ -5,7 +5,6 @@ Usage: check.py IMAGE [STEP...]
 IMAGE must have the tags `old` and `new`. Without steps, all of STEPS run. A container stands for a machine.
 """
 
-import contextlib
 import itertools
 import json
 import os
@@ -73,13 +72,19 @@ def write():
     """Uses the one address. Connects again after an error, and also regularly, to check that logins work."""
     numbers = itertools.count(1)
     while not stop.wait(WRITE_INTERVAL_S):
-        with contextlib.suppress(OSError), connect() as connection:
-            for number in itertools.islice(numbers, WRITES_PER_CONNECTION):
-                connection.sendall(f"MSET written:{number} {number} twin:{number} {number}\r\n".encode())
-                if connection.recv(1000) != b"+OK\r\n":
-                    break
-                acknowledged[str(number)] = time.time()
-                stop.wait(WRITE_INTERVAL_S)
+        try:
+            with connect() as connection:
+                for number in itertools.islice(numbers, WRITES_PER_CONNECTION):
+                    connection.sendall(f"MSET written:{number} {number} twin:{number} {number}\r\n".encode())
+                    if connection.recv(1000) != b"+OK\r\n":
+                        break
+                    acknowledged[str(number)] = time.time()
+                    stop.wait(WRITE_INTERVAL_S)
+        except TimeoutError:
+            # A shrink removes the containers, and with them the logs that could explain the pause.
+            print("A write has timed out:", attempt("docker-compose", "logs", "--since=15s", "--tail=8").stdout, sep="\n")
+        except OSError:
+            pass
 
 
 def status():
