@@ -94,6 +94,7 @@ def longest_pause(times, start):
 def verify(redis_cli, numbers):
     """Checks the seed keys and the acknowledged writes through a standalone port."""
     for prefix in ("written", "twin"):
-        assert run(*redis_cli, stdin="".join(f"GET {prefix}:{number}\n" for number in numbers)).split("\n") == numbers
+        values = run(*redis_cli, stdin="".join(f"GET {prefix}:{number}\n" for number in numbers)).split("\n")
+        assert values == numbers, f"{prefix}: missing {sorted(set(numbers) - set(values))}, unexpected {set(values) - set(numbers)}"
     assert len(run(*redis_cli, "KEYS", "seed:*").split()) == SEED_KEYS
     print(f"All {len(numbers)} acknowledged writes exist. {int(numbers[-1]) - len(numbers)} others failed or timed out.")

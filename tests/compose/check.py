@@ -305,10 +305,11 @@ os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
 writer = threading.Thread(target=write, daemon=True)
 try:
-    run_steps([install, *choose(STEPS, CHOSEN)], wait_until_healthy, wait_for_writes)
+    for step in [install, *choose(STEPS, CHOSEN)]:
+        run_steps([step], wait_until_healthy, wait_for_writes)
+        verify(cli(), list(acknowledged))
     stop.set()
     writer.join()
-    verify(cli(), list(acknowledged))
 except AssertionError:
     print(attempt("docker-compose", "logs", "--tail=25").stdout)
     raise
