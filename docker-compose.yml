@@ -13,7 +13,7 @@
 # SECRETS_DIR           another folder in place of `secrets`
 # CHECK_TIMEOUT_S       how long `up` waits for a cluster that neither serves nor loads data
 # FAILOVER_TIME_MS      cluster-failover-time; raise it on a very busy machine
-# PRIMARY_WAIT_TIME_MS  cluster-primary-wait-time of the cluster profile; raise it if its containers start slowly
+# PRIMARY_WAIT_TIME_MS  cluster-primary-wait-time of node-1 to node-6; raise it if their containers start slowly
 # FAILOVER_REPLICAS     2, or 1 to leave one node of the failover profile as a voter without data
 # *_PORT                the published ports
 # BUILD_IMAGE, RUNTIME_IMAGE, BUILD_COMMAND   for machines that cannot pull images, see the Dockerfile

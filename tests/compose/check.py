@@ -237,6 +237,26 @@ def shrink_with_a_dead_node():
     shard_count = 3
 
 
+def shrink_with_the_only_copy():
+    """An extra node that has acknowledged writes alone is removed, and its outdated partner starts."""
+    scale(1)
+    wait_until("there is a spare", lambda: len(machines()) == 7)
+    nodes = machines()
+    shard = next(node["shard"] for node in nodes.values() if node["role"] == "primary" and node["shard"] != nodes["node-2"]["shard"])
+    partner, replaced = (name for name, node in nodes.items() if node["shard"] == shard)
+    tool = ["docker-compose", "exec", "-T", "node-2", "holdfast", "cluster"]
+    run(*tool, "replace", replaced, "extra-1", "--yes")
+    run("docker-compose", "kill", partner, replaced)
+    wait_for_writes()
+    run("docker-compose", "rm", "--stop", "--force", "extra")
+    configure("EXTRA_NODES", 0)
+    refused("cluster-check", *UP)
+    scale(1)
+    wait_until_healthy()
+    run(*tool, "drain", "extra-1", "--yes")
+    scale(0)
+
+
 def assert_refused_everywhere(password):
     for node in range(1, 7):
         assert "WRONGPASS" in run(*cli(f"NODE_{node}"), "AUTH", "default", password)
@@ -297,9 +317,9 @@ def new_certificate():
         assert run(*cli(f"NODE_{node}"), "--cacert", new / "ca.crt", "PING") == "PONG"
 
 
-STEPS = [grow, dead_node, forgotten_scale, shrink, shrink_with_a_dead_node, rolling_upgrade, lost_volume, lost_machine,
-         drained_machine, upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink, password, new_password,
-         tls_mistakes, tls, new_certificate]
+STEPS = [grow, dead_node, forgotten_scale, shrink, shrink_with_a_dead_node, shrink_with_the_only_copy, rolling_upgrade,
+         lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink,
+         password, new_password, tls_mistakes, tls, new_certificate]
 
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
