@@ -210,6 +210,11 @@ impl Client {
         Ok((bytes, closed))
     }
 
+    /// Returns the announced length of the next reply in bytes, if it is a bulk string whose start has arrived.
+    pub fn pending_bulk_len(&self) -> Option<usize> {
+        bulk_header(&self.buffer[self.read_at..]).map(|(_, len)| len)
+    }
+
     /// Returns the underlying socket, for tests that deliberately misuse it.
     pub fn stream(&self) -> &TcpStream {
         &self.stream
@@ -292,14 +297,12 @@ impl Client {
 /// Returns `false` if `pending` starts with a bulk string that has not fully arrived. The caller can then skip
 /// decoding, instead of trying to decode a large string after every read.
 fn could_be_complete(pending: &[u8]) -> bool {
-    if pending.first() != Some(&b'$') {
-        return true;
-    }
-    let Some(end) = pending.iter().take(32).position(|&byte| byte == b'\r') else {
-        return true;
-    };
-    let wanted: Option<usize> = std::str::from_utf8(&pending[1..end])
-        .ok()
-        .and_then(|text| text.parse().ok());
-    wanted.is_none_or(|wanted| pending.len() >= end + 2 + wanted + 2)
+    bulk_header(pending).is_none_or(|(header_len, len)| pending.len() >= header_len + len + 2)
+}
+
+/// Returns the lengths of the header and of the contents in bytes, if `pending` starts with the header of a bulk string.
+fn bulk_header(pending: &[u8]) -> Option<(usize, usize)> {
+    let end = pending.iter().take(32).position(|&byte| byte == b'\r')?;
+    let digits = std::str::from_utf8(pending[..end].strip_prefix(b"$")?).ok()?;
+    Some((end + 2, digits.parse().ok()?))
 }

@@ -39,6 +39,9 @@ const REPLY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IMPATIENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause after a request that was not answered.
 const BACK_OFF: Duration = Duration::from_millis(20);
+/// The standalone port passes a longer reply on in pieces. A change of roles meanwhile closes the connection, as
+/// docs/guide/standalone-port.md says.
+const MAX_BUFFERED_REPLY_BYTES: usize = 1 << 20;
 const MAX_REDIRECTIONS: usize = 16;
 /// An episode keeps at most this many suspicions with the same symptom and excuses.
 const MAX_REPETITIONS: usize = 2;
@@ -575,11 +578,15 @@ impl Connection<'_> {
 
     fn report_close(&self, error: &anyhow::Error) {
         let (node, symptom) = (self.node, "a connection is closed without a cause");
-        let excuses = [NodeDown(node), Outage, VisibleChange, TooFewReplicas];
+        let mut excuses = vec![NodeDown(node), Outage, VisibleChange, TooFewReplicas];
+        let pending = self.client.pending_bulk_len();
+        if self.shared.has("standalone-port") && pending > Some(MAX_BUFFERED_REPLY_BYTES) {
+            excuses.push(Disturbance);
+        }
         self.shared.suspect(
             Check::Replies,
             symptom,
-            format!("node {node}: {error:#}"),
+            format!("node {node}, length of an unfinished string {pending:?}: {error:#}"),
             &excuses,
         );
     }
