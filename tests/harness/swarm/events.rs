@@ -96,6 +96,7 @@ impl Run<'_> {
     /// Notes that roles or slots are about to change. Only the standalone port hides that from its clients.
     pub fn begin_change(&mut self) {
         self.cause(Cause::Disturbance);
+        self.cause(Cause::PlannedChange);
         if !self.shared.has("cluster one-address") {
             self.cause(Cause::VisibleChange);
         }

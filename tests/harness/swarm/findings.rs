@@ -52,6 +52,8 @@ pub(super) enum Cause {
     NodeDown(usize),
     /// This node was told to leave the cluster.
     NodeRemoved(usize),
+    /// A step changed roles or slots.
+    PlannedChange,
     /// Roles or slots changed, and the clients use a port that does not hide that.
     VisibleChange,
     /// Slots moved.

@@ -581,7 +581,7 @@ impl Connection<'_> {
         let mut excuses = vec![NodeDown(node), Outage, VisibleChange, TooFewReplicas];
         let pending = self.client.pending_bulk_len();
         if self.shared.has("standalone-port") && pending > Some(MAX_BUFFERED_REPLY_BYTES) {
-            excuses.push(Disturbance);
+            excuses.push(PlannedChange);
         }
         self.shared.suspect(
             Check::Replies,
