@@ -32,7 +32,7 @@ const SHAPES: &[(bool, usize, usize)] = &[
     (true, 3, 1),
 ];
 /// A scenario sets this percentage of the directives that have no rate of their own.
-const SETTING_PERCENTS: [u32; 3] = [0, 5, 20];
+const SETTING_PERCENTS: [u32; 4] = [0, 5, 20, 50];
 /// A search for scenarios with certain features ends after this many seeds in a row without them.
 const MAX_MISSES: usize = 100_000;
 const FAULTLESS_PERCENT: u32 = 35;
