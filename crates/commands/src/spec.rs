@@ -227,6 +227,8 @@ bit_set! {
         NOT_FORWARDED = 52, "";
         /// The command only modifies the commands that follow it, so it need not wait for earlier forwarded ones.
         PREFIX = 53, "";
+        /// The promotion of a replica may need this command, so it runs on a stale one. Redis does not give it `STALE`.
+        PRECEDES_PROMOTION = 54, "";
         /// Argument 3 names a fieldset of the connection. The session replaces it before it does anything else.
         USES_FIELDSET = 62, "";
     }

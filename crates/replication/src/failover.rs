@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The old primary appends a GETACK as the last entry of its log. A replica that acknowledges everything before the
-//! GETACK is fully caught up. The GETACK itself also reaches the target's log: it is sent before the connection is
-//! closed, and the target processes it before taking over. Both logs therefore end at the same offset, and the new
+//! GETACK is fully caught up. The GETACK itself also reaches the target's log: it is sent before the old primary
+//! steps down, and the target processes it before taking over. Both logs therefore end at the same offset, and the new
 //! primary continues from there.
 //!
 //! A write that started before the pause may still be appended after the GETACK. The old primary then sends another
@@ -76,6 +76,8 @@ pub struct Failover {
 
 /// The error that a primary returns for `PSYNC ... FAILOVER`.
 pub const PSYNC_FAILOVER_ERROR: &str = "PSYNC FAILOVER can't be sent to a master.";
+/// The error that a replica with another history returns for `PSYNC ... FAILOVER`.
+pub const FAILOVER_ID_ERROR: &str = "PSYNC FAILOVER replid must match my replid.";
 
 impl Failover {
     /// Returns the current stage of the failover.
@@ -178,11 +180,17 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     if let Err(refusal) = answer {
         // The target may have accepted an earlier `PSYNC ... FAILOVER` whose reply was lost. It then rejects the retry
         // because it is already a primary. That rejection means that the failover has succeeded.
-        let has_taken_over =
-            failover.request_count.load(Ordering::Relaxed) > 1 && refusal.contains(PSYNC_FAILOVER_ERROR);
-        if !has_taken_over {
+        let is_retry = failover.request_count.load(Ordering::Relaxed) > 1;
+        if !is_retry || refusal.contains(FAILOVER_ID_ERROR) {
             tracing::warn!("The failover target replied: {refusal}");
             end(replication, "Failover target rejected psync request");
+            return;
+        }
+        // The refusal quotes the reply with escapes.
+        if !refusal.contains(&PSYNC_FAILOVER_ERROR.escape_default().to_string()) {
+            tracing::warn!(
+                "The failover target may be the primary already, so writes stay paused. If ROLE shows that it is not, send FAILOVER ABORT."
+            );
             return;
         }
     }
@@ -302,10 +310,10 @@ fn step_down_for(
     }
     failover.set(FailoverState::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
-    // Close the connection over which the target replicated from this server. If the target is not the primary yet, it
-    // first reads the data that was already sent, and then takes over.
+    // While its link is up, the target waits for the rest of the log, which FORCE must prevent. Otherwise the link stays
+    // open, because a target without it may refuse commands (`replica-serve-stale-data no`).
     for replica in replication.primary.replicas() {
-        if replica.is_at(host, port) {
+        if end.is_none() && replica.is_at(host, port) {
             replica.client.kill();
         }
     }

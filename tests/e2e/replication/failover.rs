@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{digest, info};
 use holdfast_tests::failover::{Plan, campaign, fail_over};
-use holdfast_tests::replication::{follow, wait_for_link, wait_for_sync};
+use holdfast_tests::replication::{FakePrimary, follow, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -17,7 +17,10 @@ fn error(text: &str) -> Reply {
 }
 
 fn start(role: Role) -> Result<Server> {
-    Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))
+    let options = Options::new()
+        .directive("repl-diskless-sync-delay", "0")
+        .directive("replica-serve-stale-data", "no");
+    Server::start(role, &options)
 }
 
 /// Starts a primary (`first`) and its replica (`second`).
@@ -265,6 +268,49 @@ fn forced_target_takes_over_as_soon_as_possible() -> Result<()> {
         Ok(info(&mut client, "replication", "role")? == "master")
     })?;
     wait_for_link(&b)
+}
+
+#[test]
+fn a_refusal_after_a_lost_reply_does_not_make_a_second_primary() -> Result<()> {
+    let target = FakePrimary::start(|connection, link, _| {
+        link.perform_handshake();
+        match connection {
+            0 => {} // the reply is lost
+            1 => link.send(b"-BUSY A script is running\r\n"),
+            _ => link.send(b"-ERR PSYNC FAILOVER can't be sent to a master.\r\n"),
+        }
+    })?;
+    let announced = Options::new().directive("replica-announce-port", &target.address().port().to_string());
+    let (primary, replica) = (start(Role::Subject)?, Server::start(Role::Subject, &announced)?);
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    let mut client = primary.connect()?;
+    assert_eq!(client.command("FAILOVER")?, Reply::ok());
+    wait_until("the failover is over", || {
+        Ok(info(&mut client, "replication", "master_failover_state")? == "no-failover")
+    })?;
+    assert_eq!(info(&mut client, "replication", "role")?, "slave");
+    Ok(())
+}
+
+#[test]
+fn a_script_on_a_stale_replica_can_be_killed_for_a_promotion() -> Result<()> {
+    let (primary, replica) = pair(Role::Subject, Role::Subject)?;
+    let (mut client, mut admin) = (replica.connect()?, replica.connect()?);
+    admin.command("CONFIG SET busy-reply-threshold 10")?;
+    client.send(&["EVAL", "while true do end", "0"])?;
+    let mut wait_for_refusal = |code: &str| {
+        wait_until(code, || {
+            Ok(admin.command("PING")?.lines().join(" ").contains(code))
+        })
+    };
+    wait_for_refusal("BUSY")?;
+    primary.kill()?;
+    wait_for_refusal("MASTERDOWN")?;
+    assert_eq!(admin.command("SCRIPT KILL")?, Reply::ok());
+    assert!(client.receive()?.is_error());
+    assert_eq!(admin.command("REPLICAOF NO ONE")?, Reply::ok());
+    Ok(())
 }
 
 #[test]

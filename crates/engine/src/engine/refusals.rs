@@ -306,7 +306,7 @@ impl Engine {
         if self.config.replica_read_only() && (writes(entry) || queued(&writes)) {
             return Some(READONLY);
         }
-        let needs_fresh = |e: &CommandEntry| !e.is(Flags::STALE);
+        let needs_fresh = |e: &CommandEntry| !e.is_any(Flags::STALE | Flags::PRECEDES_PROMOTION);
         if self.is_stale() && (needs_fresh(entry) || queued(&needs_fresh)) {
             return Some(STALE);
         }

@@ -181,9 +181,22 @@ impl ReplicaHandshake {
         let is_error = line.first() == Some(&b'-');
         match awaited {
             ExpectedReply::Pong => {
+                // A primary whose disk fails needs its replicas most, but such a server must not become a primary. The
+                // target of a failover may have lost its link.
+                let harmless = if self.greeting.fails_over {
+                    "-MASTERDOWN"
+                } else {
+                    "-MISCONF"
+                };
                 // An authentication or permission error still proves that the primary is alive.
-                let alive = [b"-NOAUTH".as_slice(), b"-NOPERM", b"-ERR operation not permitted"];
-                if line.first() != Some(&b'+') && !alive.iter().any(|a| line.starts_with(a)) {
+                let alive = [
+                    "+",
+                    "-NOAUTH",
+                    "-NOPERM",
+                    "-ERR operation not permitted",
+                    harmless,
+                ];
+                if !alive.iter().any(|start| line.starts_with(start.as_bytes())) {
                     return Err(HandshakeRefusal::Ping(shown(line)));
                 }
                 return Ok(HandshakeStep::Send(self.introduce()));
@@ -364,6 +377,22 @@ mod tests {
         match handshake.line(b"+OK") {
             Ok(HandshakeStep::Send(psync)) => (handshake, psync),
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_failover_accepts_other_replies_to_ping_than_a_sync() {
+        for fails_over in [false, true] {
+            let accepts = |line: &[u8]| {
+                let (mut handshake, _) = ReplicaHandshake::begin(Greeting {
+                    fails_over,
+                    ..greeting(rest())
+                });
+                handshake.line(line).is_ok()
+            };
+            assert_eq!(accepts(b"-MASTERDOWN no link"), fails_over);
+            assert_eq!(accepts(b"-MISCONF no disk"), !fails_over);
+            assert!(!accepts(b"-NODATA restarted"));
         }
     }
 

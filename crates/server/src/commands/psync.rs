@@ -14,7 +14,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Scope, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
-use holdfast_replication::failover::PSYNC_FAILOVER_ERROR;
+use holdfast_replication::failover::{FAILOVER_ID_ERROR, PSYNC_FAILOVER_ERROR};
 use holdfast_replication::replica;
 use holdfast_replication_log::{
     Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset,
@@ -32,7 +32,7 @@ const PSYNC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "psync",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE, NOT_FORWARDED),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE, NOT_FORWARDED, PRECEDES_PROMOTION),
         group: CommandGroup::Server,
         since: "2.8.0",
         summary: "Starts replication from an offset or with a snapshot.",
@@ -110,9 +110,7 @@ fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
     }
     let ours = server.replication.history().id();
     if ReplId::parse(id) != Some(ours) {
-        return Err(ServerError::new(
-            "ERR PSYNC FAILOVER replid must match my replid.",
-        ));
+        return Err(ServerError(format!("ERR {FAILOVER_ID_ERROR}")));
     }
     tracing::info!("Failover request received for replid {ours}.");
     let who = client_line(&call.session.client, call.w.steady_ms);

@@ -97,7 +97,7 @@ const KILL: ServerCommand = ServerCommand {
         name: "function|kill",
         arity: 2,
         scope: Scope::Primaries(Merge::OneSucceeded),
-        flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY, PRECEDES_PROMOTION),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
