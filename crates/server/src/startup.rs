@@ -488,7 +488,12 @@ fn reserved_files(config: &Config) -> u64 {
     } else {
         holdfast_admin::MAX_OPEN_FILES as u64
     };
-    RESERVED_FILES + admin + config.tier_dir().map_or(0, |_| TIER_FILES)
+    let nodes = if config.cluster_enabled() {
+        listener::NODE_CONNECTIONS as u64
+    } else {
+        0
+    };
+    RESERVED_FILES + admin + nodes + config.tier_dir().map_or(0, |_| TIER_FILES)
 }
 
 /// Raises the file descriptor limit at startup. If the system refuses, lowers `maxclients` and logs a warning.

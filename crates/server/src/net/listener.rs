@@ -22,6 +22,10 @@ use crate::net::workers;
 use crate::panic_report::AbortOnPanic;
 use crate::server::Server;
 
+/// The addresses of a cluster's nodes may exceed `maxclients` by this many connections, so that clients cannot lock out
+/// the replicas.
+pub const NODE_CONNECTIONS: usize = 16;
+
 /// An accepted connection being handed to a worker.
 #[derive(Debug)]
 pub enum Accepted {
@@ -275,9 +279,25 @@ fn max_clients(server: &Server) -> usize {
     server.engine.config.maxclients()
 }
 
+/// Returns `true` if a TCP connection is within the limit on clients.
+fn has_room(server: &Server, peer: IpAddr, service: Service) -> bool {
+    let Some(excess) = server.engine.clients.count().checked_sub(max_clients(server)) else {
+        return true;
+    };
+    service == Service::Node && excess < NODE_CONNECTIONS && is_cluster_member(server, peer)
+}
+
+fn is_cluster_member(server: &Server, peer: IpAddr) -> bool {
+    server.cluster.get().is_some_and(|cluster| {
+        let view = cluster.view();
+        let mut nodes = view.state.nodes.values();
+        nodes.any(|node| node.endpoint.ip.parse() == Ok(peer.to_canonical()))
+    })
+}
+
 fn admit_tcp(server: &Arc<Server>, stream: std::net::TcpStream, peer: SocketAddr, kind: PortKind) {
     let PortKind { tls, service } = kind;
-    if server.engine.clients.count() >= max_clients(server) {
+    if !has_room(server, peer.ip(), service) {
         refuse(
             server,
             SockRef::from(&stream),
