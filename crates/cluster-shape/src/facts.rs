@@ -35,6 +35,8 @@ pub enum Health {
 pub struct NodeFacts {
     /// The node's health.
     pub health: Health,
+    /// True while the node loads its data. It then counts as down, although it votes.
+    pub is_loading: bool,
     /// True if the node has any key.
     pub has_keys: bool,
     /// True if the node is a replica that is not in sync, by its own account.

@@ -115,7 +115,7 @@ impl Survey {
         })
     }
 
-    /// Describes the migrations and syncs between live nodes.
+    /// Describes the migrations and syncs between live nodes, and the nodes that load their data.
     fn running(&self) -> Vec<String> {
         let state = &self.view.state;
         let is_up = |node: &&Node| self.facts.of(node.id).health > Health::Down;
@@ -152,7 +152,12 @@ impl Survey {
                 primary(node.node_group)?
             ))
         });
-        migrations.chain(syncs).collect()
+        let loading = state
+            .nodes
+            .values()
+            .filter(|node| self.facts.of(node.id).is_loading);
+        let loads = loading.map(|node| format!("{} is loading its data", node.name()));
+        migrations.chain(syncs).chain(loads).collect()
     }
 
     fn shard(&self, id: NodeGroupId) -> Value {

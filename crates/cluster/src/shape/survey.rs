@@ -55,6 +55,7 @@ pub(super) struct NodeReport {
     pub limit_bytes: u64,
     /// True while the node loads its files or shuts down.
     is_unavailable: bool,
+    is_loading: bool,
     is_catching_up: bool,
     is_cleaning_up: bool,
     wants_to_leave: bool,
@@ -97,6 +98,7 @@ impl Survey {
             if let Some(call) = call
                 && let Ok(Some(report)) = call.await
             {
+                node.is_loading = report.is_loading;
                 if !report.is_unavailable {
                     node = report.facts(health);
                     facts.is_measured &= report.slot_bytes.is_some();
@@ -118,6 +120,7 @@ impl NodeReport {
     fn facts(&self, health: Health) -> NodeFacts {
         NodeFacts {
             health,
+            is_loading: self.is_loading,
             has_keys: self.keys > 0,
             is_catching_up: self.is_catching_up,
             is_cleaning_up: self.is_cleaning_up,
@@ -158,7 +161,8 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         .await;
     cluster.view_owner.applied().await;
     let engine = &cluster.engine;
-    let is_unavailable = engine.is_loading() || engine.shutdown_elapsed().is_some();
+    let is_loading = engine.is_loading();
+    let is_unavailable = is_loading || engine.shutdown_elapsed().is_some();
     // Read this before the keys are counted. Otherwise keys that were just deleted would look like the node's own.
     let is_deleting = cluster.is_discarding() || cluster.has_strays.load(Ordering::Acquire);
     let own = Arc::clone(engine);
@@ -181,6 +185,7 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         used_bytes: cluster.used_bytes(),
         limit_bytes: engine.memory_limit(),
         is_unavailable,
+        is_loading,
         is_catching_up: in_sync::is_catching_up(cluster, &view),
         is_cleaning_up: view.is_primary() && slots.is_empty() && (is_deleting || has_transactions),
         wants_to_leave: cluster.shape.wants_to_leave.load(Ordering::Relaxed),
