@@ -257,6 +257,7 @@ impl Coordinator {
     }
 
     pub fn give_up_on(&mut self, group: GroupId, out: &mut Outbox) {
+        self.suspend_requests_for(group, out);
         self.decisions.retain(|&id, decision| {
             decision.unconfirmed.remove(&group);
             !decision.close_if_confirmed(id, out)
@@ -437,9 +438,7 @@ impl Decision {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_early_participant_is_kept_alive_during_quick_rounds_with_another() {
-        let [own, early, busy] = [0, 1, 2].map(|byte| GroupId([byte; 20]));
+    fn coordinator_of(own: GroupId) -> (Coordinator, Term) {
         let limits = Limits {
             request_ticks: 100,
             hold_wait_ticks: 100,
@@ -453,7 +452,28 @@ mod tests {
             epoch: 1,
             incarnation: 1,
         };
-        let (mut coordinator, out) = (Coordinator::new(own, term, limits), &mut Outbox::new(own, 100));
+        (Coordinator::new(own, term, limits), term)
+    }
+
+    #[test]
+    fn a_request_starts_again_if_it_waits_for_a_group_that_has_left() {
+        let [own, gone] = [0, 1].map(|byte| GroupId([byte; 20]));
+        let ((mut coordinator, _), out) = (coordinator_of(own), &mut Outbox::new(own, 100));
+        let id = coordinator.begin(0, out).unwrap();
+        coordinator.start(id, Step::Read, BTreeMap::from([(gone, Work::default())]), out);
+        coordinator.give_up_on(gone, out);
+        coordinator.tick(out);
+        assert!(
+            out.take(true)
+                .iter()
+                .any(|action| matches!(action, Action::Retry(_)))
+        );
+    }
+
+    #[test]
+    fn an_early_participant_is_kept_alive_during_quick_rounds_with_another() {
+        let [own, early, busy] = [0, 1, 2].map(|byte| GroupId([byte; 20]));
+        let ((mut coordinator, term), out) = (coordinator_of(own), &mut Outbox::new(own, 100));
         let id = coordinator.begin(0, out).unwrap();
         for (round, group) in (1..).zip([early, busy, busy, busy, busy]) {
             coordinator.start(id, Step::Read, BTreeMap::from([(group, Work::default())]), out);

@@ -146,8 +146,8 @@ impl<S: Stripes> Primary<S> {
         self.participant.decide(id, verdict, &mut self.out)
     }
 
-    /// Stops waiting for the confirmations of a node group that has left the cluster or is lost for good. The call is
-    /// not logged, so the server repeats it while an open record names that group.
+    /// Stops waiting for a node group that has left the cluster or is lost for good. Undecided requests start again.
+    /// The call is not logged, so the server repeats it while an open record names that group.
     pub fn give_up_on(&mut self, group: GroupId) {
         self.coordinator.give_up_on(group, &mut self.out);
     }

@@ -114,9 +114,9 @@ impl Entry {
                 Stage::Batched => return Ok(()),
                 Stage::Sent(_) | Stage::Split | Stage::Answered => continue,
             }
-            if request
-                .in_doubt_at()
-                .is_some_and(|group| !view.state.node_groups.contains_key(&group))
+            let has_left = |group| !view.state.node_groups.contains_key(&group);
+            if request.in_doubt_at().is_some_and(has_left)
+                || matches!(request.destination, Destination::Group(group) if has_left(group))
             {
                 self.fail(number, UNKNOWN_OUTCOME);
                 continue;
