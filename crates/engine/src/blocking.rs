@@ -35,7 +35,7 @@ use crate::registry::CommandEntry;
 use alarms::Alarms;
 
 pub use crate::client::Waiter;
-pub use serve::{cron, serve_at_timeout, serve_ready};
+pub use serve::{count_waiters, cron, serve_at_timeout, serve_ready};
 pub use wake::{cancel, refuse, time_out, unblock};
 
 type Key = (u32, Box<[u8]>);

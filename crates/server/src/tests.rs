@@ -16,6 +16,7 @@ mod listeners;
 mod memory;
 mod migration_filter;
 mod observe;
+mod probes;
 mod redact;
 mod roles;
 mod scopes;

@@ -39,7 +39,8 @@ impl std::fmt::Debug for ProbeState {
 }
 
 impl Probe {
-    /// Queues a probe for a command. If the command would not block, returns `None` and reports that at once. A key of
+    /// Queues a probe for a command. A pop always waits for its turn, because the elements may belong to earlier clients.
+    /// If any other command would not block, returns `None` and reports that at once. A key of
     /// another type is not reported, because a blocked client ignores it.
     pub fn enter(
         w: &mut Worker,
@@ -50,7 +51,16 @@ impl Probe {
         let engine = w.engine_handle();
         let stripes = locking::stripes_of(&engine.keyspace, command.entry, &command.frame);
         let mut locked = engine.keyspace.lock(&stripes);
-        let wait = match tentative::probe(w, &mut locked, command) {
+        let mut outcome = tentative::probe(w, &mut locked, command);
+        let would_pop = matches!(outcome, Ok(Outcome::Done))
+            && command.entry.is(Flags::WRITE)
+            && !command.entry.is(Flags::NEEDS_KEY);
+        if would_pop {
+            drop(locked);
+            outcome = tentative::probe_empty(w, command);
+            locked = engine.keyspace.lock(&stripes);
+        }
+        let wait = match outcome {
             Ok(Outcome::Block(wait)) => wait,
             Err(_) if !command.entry.is(Flags::NEEDS_KEY) => return None,
             Ok(Outcome::Done) | Err(_) => {
@@ -72,12 +82,15 @@ impl Probe {
             report: Arc::clone(report),
             has_reported: AtomicBool::new(false),
         };
-        Some(Self(engine.blocking.enqueue(
-            &mut locked,
-            client,
-            &blocked,
-            Some(state),
-        )))
+        let waiter = engine
+            .blocking
+            .enqueue(&mut locked, client, &blocked, Some(state));
+        drop(locked);
+        if would_pop {
+            w.command.effects.ready.extend(waiter.own_keys());
+            execute::react(w);
+        }
+        Some(Self(waiter))
     }
 
     /// Lets a probe that has reported do so again. It keeps its place.

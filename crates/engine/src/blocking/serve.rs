@@ -122,6 +122,24 @@ fn first_waiters(locked: &Locked<'_>, key: &Key) -> Turns {
         .collect()
 }
 
+/// Counts the clients that are blocked on a key, including probes. The key's stripe must be locked.
+pub fn count_waiters(locked: &Locked<'_>, db: u32, key: &[u8]) -> usize {
+    let stripe = locked.keyspace().stripe_of(key_slot(key));
+    let Some(queue) = locked.stripe_ref(stripe).queue(db, key) else {
+        return 0;
+    };
+    let behind = |place: &WaitTicket| {
+        let ticket = place.ticket + 1;
+        queue
+            .next(WaitTicket { ticket, ..*place })
+            .map(|(place, _)| place)
+    };
+    queue
+        .fronts()
+        .flat_map(|front| std::iter::successors(Some(front), behind))
+        .count()
+}
+
 /// Returns the next client blocked on the key, starting at queue position `from`. The key's stripe must be locked.
 fn next_waiter(
     locked: &Locked<'_>,

@@ -24,7 +24,14 @@ const DEBUG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "debug",
         arity: -2,
-        scope: Scope::KeyAfter(&["DIGEST-VALUE", "HTSTATS-KEY", "LISTPACK", "OBJECT", "QUICKLIST"]),
+        scope: Scope::KeyAfter(&[
+            "DIGEST-VALUE",
+            "HTSTATS-KEY",
+            "LISTPACK",
+            "OBJECT",
+            "QUICKLIST",
+            "WAITERS",
+        ]),
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, SYSCMD, DEBUG_GUARD),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -263,6 +270,13 @@ const ROWS: &[DebugSubcommand] = &[
         "<length> <pattern>",
         "Match a pattern with that many letters a.",
         process::string_match,
+    ),
+    row(
+        "WAITERS",
+        (1, 1),
+        "<key>",
+        "Count the clients that are blocked on a key.",
+        object::waiters,
     ),
 ];
 

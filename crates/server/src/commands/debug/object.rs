@@ -2,7 +2,9 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
+use holdfast_engine::blocking::count_waiters;
 use holdfast_engine::execute;
+use holdfast_engine::session::Flow;
 use holdfast_rdb::{Dialect, RdbFormat};
 use holdfast_storage::access;
 use holdfast_storage::encoding::entry::Entry;
@@ -67,6 +69,14 @@ pub(super) fn object(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })?;
     call.w.reply.simple(&line);
     DONE
+}
+
+/// Handles DEBUG WAITERS. Unlike INFO, it shows when a client of another shard has its place in the key's queue.
+pub(super) fn waiters(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    let (db, key) = (call.session.db, args.get(2));
+    let count = call.with_key(key, |locked, _| count_waiters(locked, db, key));
+    call.w.reply.int(count as i64);
+    Ok(Flow::Continue)
 }
 
 pub(super) fn listpack(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
