@@ -48,6 +48,18 @@ impl Session {
         Ok(())
     }
 
+    /// Makes the watched keys count as unchanged again, after this session's own writes were undone. Their stripes must
+    /// have stayed locked since [`Self::watched_changed`] returned `false`.
+    pub fn restore_watches(&self, locked: &mut Locked<'_>) {
+        let Some(dirty) = &self.watching.dirty else { return };
+        let keyspace = locked.keyspace();
+        for (db, key) in self.watching.keys.keys() {
+            let stripe = keyspace.stripe_of(keyspace.hash(key).slot);
+            locked.stripe(stripe).watch(*db, key, dirty);
+        }
+        dirty.store(false, Ordering::Release);
+    }
+
     /// Returns `true` if a key has changed or expired since it was watched. The keys' stripes must be locked.
     pub fn watched_changed(&self, locked: &mut Locked<'_>, now_ms: i64) -> bool {
         if self

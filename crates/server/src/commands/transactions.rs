@@ -219,6 +219,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 }
                 QueueEnd::Failed { error, .. } => Err(ServerError(error)),
                 QueueEnd::Conflict => {
+                    call.session.restore_watches(&mut locked);
                     call.session.multi = Some(multi);
                     let spans = call.session.wait_after(&Redirect::CrossSlot.into());
                     return Ok(Flow::Wait(
