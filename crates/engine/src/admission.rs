@@ -55,6 +55,8 @@ pub enum Requester<'a> {
     Exec(&'a mut Session, &'a [(&'static CommandEntry, OwnedFrame)]),
     /// One command of the queue that EXEC is running.
     Queued(&'a mut Session),
+    /// A command that changes the connection, after its transaction has committed on another node.
+    Committed(&'a mut Session),
     /// A script or function that is about to start.
     Script(&'a mut Session, &'a mut ScriptState),
     /// A command that a script calls.
@@ -121,7 +123,9 @@ pub fn admit(
     frame: &Frame<'_>,
 ) -> Result<(), Denial> {
     use Moment::{BeforeLock, Done, Locked, Run};
-    use Requester::{Blocked, Client, Exec, Participant, Queued, Relayed, Script, ScriptCall, Sentinel};
+    use Requester::{
+        Blocked, Client, Committed, Exec, Participant, Queued, Relayed, Script, ScriptCall, Sentinel,
+    };
 
     macro_rules! in_order {
         ($($moment:pat, $requester:pat => $check:expr;)*) => {
@@ -162,6 +166,7 @@ pub fn admit(
         BeforeLock, Client(s, _)                 => checks::not_paused(s, w, entry);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::allowed_in_multi(s, entry);
         // Check again, because permissions and slot ownership may have changed since the command arrived.
+        BeforeLock, Committed(s)                 => checks::acl(s, w, entry, frame, Origin::Exec);
         Locked(_),  Queued(s)                    => checks::acl(s, w, entry, frame, Origin::Exec);
         Locked(_),  Blocked(b)                   => acl::permit_waiter(w, &b.client, entry, frame, b.db);
         Locked(l),  Client(s, _) | Script(s, _)  => checks::recheck_slot(s, w, entry, frame, l);

@@ -396,6 +396,15 @@ fn leftovers_of_a_panicked_command_reach_no_client() {
 }
 
 #[test]
+fn a_confirmed_login_that_fails_on_the_entry_node_disconnects_the_client() {
+    let mut fixture = ServerFixture::new();
+    let mut session = fixture.session();
+    let login = holdfast_resp::OwnedFrame::from_args(["AUTH", "app", "old"].map(str::as_bytes));
+    session.repeat_settings(&[login], b"*1\r\n+OK\r\n", &mut fixture.w);
+    assert!(session.client.is_killed());
+}
+
+#[test]
 fn killed_client_is_not_served() {
     let mut fixture = ServerFixture::new();
     let (mut slow, mut patient, mut pusher) = (fixture.session(), fixture.session(), fixture.session());

@@ -72,6 +72,15 @@ fn every_node_is_a_standalone_primary() -> Result<()> {
         expect_pipelined(client, &steps)?;
         let steps = [
             ("MULTI", "+OK"),
+            ("CLIENT NO-EVICT ON", "+QUEUED"),
+            ("EXEC", "*1 +OK"),
+            ("CLIENT SETNAME kept", "+OK"),
+        ];
+        expect(client, &steps)?;
+        let line = client.text(&["CLIENT", "INFO"])?;
+        assert!(line.contains(" flags=e "), "{line}");
+        let steps = [
+            ("MULTI", "+OK"),
             ("CONFIG SET hz 11", "+QUEUED"),
             ("EXEC", "-EXECABORT"),
             ("MULTI", "+OK"),

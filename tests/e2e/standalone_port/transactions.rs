@@ -167,6 +167,69 @@ fn a_block_that_changes_the_connection_does_so_on_all_shards() -> Result<()> {
     Ok(())
 }
 
+/// Runs command lines in a MULTI block, and returns the reply of EXEC as text.
+fn run_block(client: &mut Client, lines: &[&str]) -> Result<String> {
+    expect(client, &[("MULTI", "+OK")])?;
+    lines
+        .iter()
+        .try_for_each(|line| expect(client, &[(line, "+QUEUED")]))?;
+    Ok(format!("{:?}", client.command("EXEC")?))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_script_over_shards_does_not_break_its_own_watch() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(2, 0))?;
+    let script = "EVAL redis.call('INCR',KEYS[1]);return(redis.call('INCR','a')) 1 b";
+    for node in 0..2 {
+        let client = &mut cluster.connect_standalone(node)?;
+        expect(client, &[("WATCH b", "+OK")])?;
+        assert_eq!(run_block(client, &[script])?, format!("*1 :{}", node + 1));
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_command_over_shards_runs_with_the_rights_from_before_a_login() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(2, 0))?;
+    let client = &mut cluster.connect_standalone(0)?;
+    expect(client, &[("ACL SETUSER app on nopass", "+OK")])?;
+    let reply = run_block(client, &["MSET a 1 b 1", "AUTH app x", "SELECT 1"])?;
+    assert!(reply.contains("may follow AUTH"), "{reply}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_undone_block_leaves_no_client_with_two_users() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(1, 1))?;
+    let client = &mut cluster.connect_standalone(1)?;
+    client.text(&["CONFIG", "SET", "reserve-shares", "scripts 8mb"])?;
+    expect(client, &[("ACL SETUSER app on nopass +@all ~*", "+OK")])?;
+    let too_large = "EVAL return#string.rep('x',20000000) 0";
+    let reply = run_block(client, &["SET b 1", "AUTH app x", too_large])?;
+    assert!(reply.contains("EXECABORT"), "{reply}");
+    assert!(client.command("GET b").is_err(), "the client is disconnected");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_forwarded_block_may_fail_to_log_in_and_may_skip_a_reply() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(2, 0))?;
+    let (client, admin) = (&mut cluster.connect_standalone(1)?, &mut own_port(&cluster, 0)?);
+    expect(admin, &[("ACL SETUSER app on >old +@all ~*", "+OK")])?;
+    let reply = run_block(client, &["GET b", "AUTH app wrong"])?;
+    assert!(reply.contains("WRONGPASS"), "{reply}");
+    expect(client, &[("ACL WHOAMI", r#""default""#)])?;
+    client.send_raw(b"MULTI\r\nCLIENT REPLY SKIP\r\nSELECT 1\r\nSET b 1\r\nEXEC\r\nINCR b\r\nINCR b\r\n")?;
+    for expected in ["+OK", "+QUEUED", "+QUEUED", "+QUEUED", ":3"] {
+        assert_eq!(next(client)?, expected);
+    }
+    Ok(())
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_watch_covers_all_shards() -> Result<()> {

@@ -10,7 +10,7 @@ use std::task::Context;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
-use holdfast_resp::{Frame, ReplyMark};
+use holdfast_resp::{Frame, OwnedFrame, ReplyMark};
 use holdfast_storage::keyspace::StripeSet;
 
 use super::{Flow, Interruption, Plan, Replies, Session, WHOLE_LOG};
@@ -18,7 +18,7 @@ use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking::Waiter;
 use crate::client::flag;
 use crate::execute::{Change, ChangeKind};
-use crate::registry::{CommandEntry, Run, locks_all_stripes};
+use crate::registry::{CommandEntry, Registry, Run, locks_all_stripes};
 use crate::routing::route::Redirect;
 use crate::wait::{Wait, WaitReason};
 use crate::worker::Worker;
@@ -188,6 +188,33 @@ impl Session {
         w.meter.skip();
         self.run_server(entry, handler, args, w, Some(&mut locked));
         change.finish(w, locked);
+    }
+
+    /// Repeats the commands that have changed the connection in a transaction on another node, and discards their replies.
+    /// That transaction has committed, so this node's state cannot refuse or delay them.
+    ///
+    /// The user's rules or password may have changed since. If that causes an error which `exec_reply` lacks, the client
+    /// is disconnected, because it would go on in another database or as another user than it believes.
+    pub fn repeat_settings(&mut self, settings: &[OwnedFrame], exec_reply: &[u8], w: &mut Worker) {
+        w.serve(&self.client);
+        for frame in settings.iter().filter_map(OwnedFrame::frame) {
+            let Ok(entry) = Registry::get().resolve(&frame) else {
+                continue;
+            };
+            let Run::Server(handler) = entry.run else { continue };
+            w.reply.clear();
+            w.meter.skip();
+            match admit(Moment::BeforeLock, Requester::Committed(self), w, entry, &frame) {
+                Ok(()) => drop(self.run_server(entry, handler, Args::new(&frame), w, None)),
+                Err(denial) => denial.reply(w),
+            }
+            let reply = w.reply.as_bytes();
+            if reply.starts_with(b"-") && !exec_reply.windows(reply.len()).any(|part| part == reply) {
+                self.client.kill();
+            }
+        }
+        w.reply.clear();
+        self.apply_reply_mode(w.reply.mark(), w);
     }
 
     /// Makes the next WAIT wait for the whole log, because the client may have written through another session.

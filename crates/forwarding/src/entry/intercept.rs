@@ -273,12 +273,15 @@ impl Entry {
     }
 
     /// Runs the commands of a forwarded transaction that change the connection.
-    pub(super) fn apply_settings(&mut self, session: &mut Session, settings: &[OwnedFrame], w: &mut Worker) {
+    pub(super) fn apply_settings(
+        &mut self,
+        session: &mut Session,
+        settings: &[OwnedFrame],
+        exec_reply: &[u8],
+        w: &mut Worker,
+    ) {
         w.begin_batch();
-        for frame in settings.iter().filter_map(OwnedFrame::frame) {
-            session.execute(frame, w);
-        }
-        w.reply.clear();
+        session.repeat_settings(settings, exec_reply, w);
         w.end_batch();
         // The guest has run them too, but not always with the same result.
         self.profile = None;
@@ -431,7 +434,7 @@ impl Entry {
                 add_command(&mut request, entry, &frame);
                 request.queued += 1;
                 // MONITOR and SSUBSCRIBE fail in a transaction.
-                let fails = entry.is(Flags::ADMIN)
+                let fails = (entry.is(Flags::ADMIN) && entry.is(Flags::NO_CONSOLE))
                     || (entry.is(Flags::SHARDED_PUBSUB) && !entry.is(Flags::CHANGES_DELIVERY));
                 if entry.is(Flags::SETS_CONNECTION) && !fails {
                     request.rare().settings.push(owned);

@@ -98,8 +98,8 @@ impl Guest {
         }
         // A login would run after the commit, too late for the commands behind it.
         let mut from_login = commands.iter().skip_while(|(entry, _)| !entry.is(Flags::NO_AUTH));
-        if from_login.any(|(entry, _)| matches!(entry.run, Run::Data(_)) || runs_script(entry)) {
-            let error = "ERR No data command may follow AUTH or HELLO in a request over several shards";
+        if from_login.any(|(entry, _)| !entry.is(Flags::NO_AUTH)) {
+            let error = "ERR No other command may follow AUTH or HELLO in a request over several shards";
             return fail_request(error, is_exec, w);
         }
         let denials = if is_exec { denials(session, w) } else { Vec::new() };

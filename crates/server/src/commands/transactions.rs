@@ -303,9 +303,16 @@ fn run_queue(call: &mut Call<'_, '_>, multi: &Multi, locked: &mut Locked<'_>) ->
             (parts, savepoint) = (transaction.committed.parts, Savepoint::before(index + 1, call));
             begin_journal(call.w);
         } else if let Some(error) = undo::failure(call.w).map(str::to_owned) {
+            // An entry node takes over the settings of a committed transaction only. The undo takes back only SELECT.
+            let stays = |entry: &CommandEntry| {
+                entry.is(Flags::SETS_CONNECTION) && entry.spec.log_role != LogRole::Select
+            };
+            let has_diverged = call.session.client.has_flag(flag::GUEST)
+                && queue[..=index].iter().any(|(entry, _)| stays(entry));
             // The client could not know which protocol and subscriptions it has now.
-            let must_close =
-                first_delivery_change.is_some_and(|first| first <= index) || matches!(flow, Flow::Close);
+            let must_close = has_diverged
+                || first_delivery_change.is_some_and(|first| first <= index)
+                || matches!(flow, Flow::Close);
             undo::undo(call.w, locked);
             return savepoint.restore(call, queue.len(), &error, must_close);
         }
