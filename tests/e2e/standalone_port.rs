@@ -3,6 +3,7 @@
 mod batches;
 mod documented_limits;
 mod failover;
+mod impaired_nodes;
 mod limits;
 mod many_shards;
 mod one_server;

@@ -9,7 +9,7 @@ use holdfast_base_memory::request;
 use holdfast_cluster_transactions::{Holds, Mode};
 use holdfast_commands::ctx::Outcome;
 use holdfast_commands::ctx::Port;
-use holdfast_commands::spec::{CommandGroup, Flags, ValueNeed};
+use holdfast_commands::spec::{CommandGroup, Flags, Scope, ValueNeed};
 use holdfast_resp::{Frame, OwnedFrame, Proto};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::keyspace::{HashedKey, Locked};
@@ -287,9 +287,22 @@ pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
     Ok(())
 }
 
+/// Returns `true` if this replica runs the command for the standalone port, and it concerns only the connection or the
+/// script cache. The client is served by the primaries, and must not notice that a replica is loading, busy or paused.
+#[cold]
+fn ignores_replica_state(session: &Session, entry: &CommandEntry) -> bool {
+    let runs_on_replicas = entry.is_any(Flags::SETS_CONNECTION | Flags::NOT_FORWARDED | Flags::PREFIX)
+        || matches!(entry.spec.scope, Scope::Nodes)
+        || (entry.is(Flags::HEALTH_CHECK) && session.subscriptions() > 0);
+    session.is_standalone && session.engine.role.is_replica() && runs_on_replicas && !entry.is(Flags::ADMIN)
+}
+
 #[inline(never)]
 fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
     let engine = &session.engine;
+    if ignores_replica_state(session, entry) {
+        return Ok(());
+    }
     let needs_primary = |e: &CommandEntry| e.is(Flags::WRITE) || (e.is(Flags::READONLY) && !session.readonly);
     let runs_any = |matches: &dyn Fn(&CommandEntry) -> bool| match &session.multi {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| matches(e)),
@@ -471,7 +484,10 @@ pub(super) fn replica_mode(session: &Session, entry: &CommandEntry) -> Checked {
 #[inline(always)]
 pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.scripts.busy.text() {
-        Some(text) => deny_if(!entry.is(Flags::ALLOW_BUSY), text),
+        Some(text) => deny_if(
+            !entry.is(Flags::ALLOW_BUSY) && !ignores_replica_state(session, entry),
+            text,
+        ),
         None => Ok(()),
     }
 }
@@ -483,6 +499,7 @@ pub(super) fn not_paused(session: &Session, w: &Worker, entry: &CommandEntry) ->
     if session.engine.may_pause()
         && !session.is_replica
         && let Some(wait) = session.engine.pauses(entry, session.multi.as_ref(), has_waited())
+        && !ignores_replica_state(session, entry)
     {
         return Err(Denial::Wait(wait));
     }
