@@ -518,6 +518,19 @@ impl Connection<'_> {
         }
     }
 
+    /// Like [`Self::receive_unchecked`]. With tracking, the flush of any database sends an invalidation, which this skips.
+    pub fn receive_except_invalidations(
+        &mut self,
+        gives_up: impl Fn(Duration) -> bool,
+    ) -> Result<Option<Reply>> {
+        loop {
+            match self.receive_unchecked(&gives_up)? {
+                Some(Reply::Push(parts)) if parts.first().and_then(Reply::text) == Some("invalidate") => {}
+                received => return Ok(received),
+            }
+        }
+    }
+
     /// Waits for a reply or a push message. Returns `None` if it is late, or `gives_up` accepts the time waited so far.
     /// Fails if the connection is closed.
     pub fn receive_unchecked(&mut self, gives_up: impl Fn(Duration) -> bool) -> Result<Option<Reply>> {

@@ -11,6 +11,7 @@ mod documents;
 pub(super) mod fill;
 mod history;
 mod large_data;
+mod library_calls;
 mod messages;
 mod old_keys;
 mod rights;
@@ -62,6 +63,9 @@ pub(super) static ALL: &[WorkloadKind] = &[
     kind("pubsub", "", 25, 0, || made(messages::PubSub)),
     kind("client-cache", "one-address", 25, 0, || {
         made(messages::ClientCache)
+    }),
+    kind("library-calls", "one-address", 30, 0, || {
+        made(library_calls::LibraryCalls)
     }),
     kind("blocked", "", 25, 0, || made(messages::Blocked)),
     kind("documents", "", 25, 1000, || made(documents::Documents)),

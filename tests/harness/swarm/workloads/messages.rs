@@ -16,11 +16,12 @@ use crate::swarm::findings::Cause::{
 };
 use crate::swarm::findings::Check;
 use crate::swarm::session::{Connection, Outcome, Session, Words, command};
+use crate::wait::Pauses;
 
 /// After a disturbance, a message may be lost. A client then waits only this long for it.
 const DISTURBED_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time between two clients that block. It is longer than the shortest stall, so their order is certain without one.
-const BLOCKING_GAP: Duration = Duration::from_millis(250);
+/// The mean time for which all clients stay blocked. Some waits outlast the second after which shards renew them.
+const BLOCKED_MS: u64 = 600;
 const WAITERS: usize = 3;
 
 /// One connection publishes in several ways. A subscriber must get each message once and in order.
@@ -113,9 +114,7 @@ fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) ->
 
 fn next_message(session: &Session<'_>, connection: &mut Connection<'_>) -> Option<Reply> {
     let gives_up = |waited| waited > DISTURBED_TIMEOUT && session.shared.is_disturbed.load(Relaxed);
-    // With tracking, the flush of any database sends an invalidation.
-    let is_invalidation = |reply: &Reply| matches!(reply, Reply::Push(parts) if parts.first().and_then(Reply::text) == Some("invalidate"));
-    std::iter::from_fn(|| connection.receive_unchecked(gives_up).ok()?).find(|reply| !is_invalidation(reply))
+    connection.receive_except_invalidations(gives_up).ok()?
 }
 
 impl Workload for ClientCache {
@@ -256,6 +255,24 @@ impl Workload for Blocked {
     }
 }
 
+/// Waits until `count` clients have their places in a key's queue. Gives up if a disturbance may have removed one.
+fn await_waiters(admin: &mut Session<'_>, queue: &str, count: usize) -> Option<()> {
+    let (shared, stopwatch) = (admin.shared, admin.shared.stalls.stopwatch());
+    // The first command leads a cluster client to the owner.
+    let lines = [format!("EXISTS {queue}"), format!("DEBUG WAITERS {queue}")];
+    let mut pauses = Pauses::default();
+    let commands = lines.map(|line| command(&line));
+    while admin.call(queue, &commands).reply()? != Reply::Integer(count as i64) {
+        let gives_up =
+            shared.is_disturbed.load(Relaxed) && shared.stalls.has_exceeded(stopwatch, DISTURBED_TIMEOUT);
+        if gives_up || shared.is_late(stopwatch) {
+            return None;
+        }
+        pauses.rest();
+    }
+    Some(())
+}
+
 fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
     let shared = session.shared;
     let queue = key(number, &format!("jobs:{}:{number}", episode(session)));
@@ -263,7 +280,7 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
     session
         .call(&queue, &[command(&format!("EXISTS {queue}"))])
         .reply()?;
-    let mut waiters = Vec::new();
+    let (mut waiters, mut admin) = (Vec::new(), shared.admin_session());
     for _ in 0..WAITERS {
         let empty = key(
             number
@@ -277,9 +294,16 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
         let pop = command(&format!("BLPOP {empty} {queue} 0"));
         let mut waiter = session.open(&queue)?;
         waiter.send(std::slice::from_ref(&pop))?;
+        if await_waiters(&mut admin, &queue, waiters.len() + 1).is_none() {
+            let reply = waiter.receive_except_invalidations(|_| true).ok()?;
+            let detail = format!("{queue}: {reply:?}");
+            waiter.judge(&[pop], Vec::from_iter(reply));
+            shared.suspect(Check::Ending, "a client does not block", detail, &[Disturbance]);
+            return None;
+        }
         waiters.push(waiter);
-        std::thread::sleep(BLOCKING_GAP);
     }
+    session.pause(BLOCKED_MS);
     let jobs = Vec::from_iter((0..WAITERS).map(|job| job.to_string()));
     let mut push = vec![command(&format!("RPUSH {queue} {}", jobs.join(" ")))];
     if shared.has("one-address") && session.rng.random() {
@@ -297,7 +321,7 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
     }
     for (waiter, job) in waiters.iter_mut().zip(&jobs) {
         let gives_up = |waited| waited > DISTURBED_TIMEOUT && shared.has_fault.load(Relaxed);
-        let Some(reply) = waiter.receive_unchecked(gives_up).ok()? else {
+        let Some(reply) = waiter.receive_except_invalidations(gives_up).ok()? else {
             shared.suspect(
                 Check::Ending,
                 "a blocked client is not served",
