@@ -14,7 +14,7 @@
 //! GETACK. It steps down only while all stripes are locked, so the target cannot miss a write.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_base_notify::Subscription;
@@ -68,14 +68,12 @@ pub struct Failover {
     state: AtomicU8,
     /// The number of the current failover attempt. A thread that belongs to an earlier attempt must stop.
     attempt: Mutex<u64>,
-    /// Number of times the target has been asked to take over.
-    request_count: AtomicU64,
+    /// True if a `PSYNC ... FAILOVER` of this attempt got no reply.
+    has_lost_reply: AtomicBool,
     /// `Some` while a failover is running.
     stop: Mutex<Option<WriteStop>>,
 }
 
-/// The error that a primary returns for `PSYNC ... FAILOVER`.
-pub const PSYNC_FAILOVER_ERROR: &str = "PSYNC FAILOVER can't be sent to a master.";
 /// The error that a replica with another history returns for `PSYNC ... FAILOVER`.
 pub const FAILOVER_ID_ERROR: &str = "PSYNC FAILOVER replid must match my replid.";
 
@@ -89,14 +87,9 @@ impl Failover {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Returns `true` and increments `request_count` if the next PSYNC should have the FAILOVER option. That option
-    /// asks the failover's target to become the primary.
-    pub fn record_failover_request(&self) -> bool {
-        let asks = self.state() == FailoverState::InProgress;
-        if asks {
-            self.request_count.fetch_add(1, Ordering::Relaxed);
-        }
-        asks
+    /// Records that a `PSYNC ... FAILOVER` got no reply, so the target may have taken over.
+    pub fn note_lost_reply(&self) {
+        self.has_lost_reply.store(true, Ordering::Relaxed);
     }
 
     /// Returns `true` while a FAILOVER is running, during which the log should not grow.
@@ -141,7 +134,7 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
     }
     *attempt += 1;
     let number = *attempt;
-    failover.request_count.store(0, Ordering::Relaxed);
+    failover.has_lost_reply.store(false, Ordering::Relaxed);
     failover.set(FailoverState::WaitingForSync);
     *failover.stop.lock() = Some(WriteStop::paused(&replication.engine, StopCause::Failover));
     drop(attempt);
@@ -178,21 +171,18 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         return;
     }
     if let Err(refusal) = answer {
-        // The target may have accepted an earlier `PSYNC ... FAILOVER` whose reply was lost. It then rejects the retry
-        // because it is already a primary. That rejection means that the failover has succeeded.
-        let is_retry = failover.request_count.load(Ordering::Relaxed) > 1;
-        if !is_retry || refusal.contains(FAILOVER_ID_ERROR) {
+        // After a lost reply, even "I am a primary" proves nothing. Redis says so if it has taken over, and any target
+        // says so if it has restarted without the data. A Holdfast that has taken over accepts the request again.
+        if failover.has_lost_reply.load(Ordering::Relaxed) && !refusal.contains(FAILOVER_ID_ERROR) {
+            tracing::warn!(
+                "The failover target may be the primary already, so writes stay paused. If it is not, or lacks the data, send \
+                 FAILOVER ABORT. Otherwise send CLIENT PAUSE with WRITE, FAILOVER ABORT, and REPLICAOF with its address."
+            );
+        } else {
             tracing::warn!("The failover target replied: {refusal}");
             end(replication, "Failover target rejected psync request");
-            return;
         }
-        // The refusal quotes the reply with escapes.
-        if !refusal.contains(&PSYNC_FAILOVER_ERROR.escape_default().to_string()) {
-            tracing::warn!(
-                "The failover target may be the primary already, so writes stay paused. If ROLE shows that it is not, send FAILOVER ABORT."
-            );
-            return;
-        }
+        return;
     }
     *failover.attempt.lock() += 1;
     failover.set(FailoverState::None);

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::ask::{digest, info};
+use holdfast_tests::ask::{digest, info, number};
 use holdfast_tests::failover::{Plan, campaign, fail_over};
 use holdfast_tests::replication::{FakePrimary, follow, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
@@ -270,26 +270,70 @@ fn forced_target_takes_over_as_soon_as_possible() -> Result<()> {
     wait_for_link(&b)
 }
 
-#[test]
-fn a_refusal_after_a_lost_reply_does_not_make_a_second_primary() -> Result<()> {
-    let target = FakePrimary::start(|connection, link, _| {
-        link.perform_handshake();
-        match connection {
-            0 => {} // the reply is lost
-            1 => link.send(b"-BUSY A script is running\r\n"),
-            _ => link.send(b"-ERR PSYNC FAILOVER can't be sent to a master.\r\n"),
-        }
-    })?;
+const IS_A_PRIMARY: &[u8] = b"-ERR PSYNC FAILOVER can't be sent to a master.\r\n";
+
+/// Starts a FAILOVER that reaches `target` in place of the replica. Returns the old primary and that replica.
+fn fail_over_to(target: &FakePrimary) -> Result<(Server, Server)> {
     let announced = Options::new().directive("replica-announce-port", &target.address().port().to_string());
     let (primary, replica) = (start(Role::Subject)?, Server::start(Role::Subject, &announced)?);
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
+    assert_eq!(primary.connect()?.command("FAILOVER")?, Reply::ok());
+    Ok((primary, replica))
+}
+
+#[test]
+fn a_refusal_after_a_lost_reply_neither_completes_nor_aborts_a_failover() -> Result<()> {
+    let target = FakePrimary::start(|connection, link, note| {
+        link.perform_handshake().into_iter().for_each(note);
+        match connection {
+            0 => {} // the reply is lost
+            1 => link.send(b"-BUSY A script is running\r\n"),
+            _ => link.send(IS_A_PRIMARY),
+        }
+    })?;
+    let (primary, _replica) = fail_over_to(&target)?;
+    target.wait_for_psyncs(4)?;
     let mut client = primary.connect()?;
-    assert_eq!(client.command("FAILOVER")?, Reply::ok());
+    assert_eq!(
+        info(&mut client, "replication", "master_failover_state")?,
+        "failover-in-progress"
+    );
+    assert_eq!(client.command("FAILOVER ABORT")?, Reply::ok());
+    assert_eq!(client.command("SET again 1")?, Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn a_target_that_restarts_before_it_is_asked_aborts_a_failover() -> Result<()> {
+    let target = FakePrimary::start(|connection, link, _| {
+        if connection > 0 {
+            link.perform_handshake();
+            link.send(IS_A_PRIMARY);
+        }
+    })?;
+    let (primary, _replica) = fail_over_to(&target)?;
+    let mut client = primary.connect()?;
     wait_until("the failover is over", || {
         Ok(info(&mut client, "replication", "master_failover_state")? == "no-failover")
     })?;
-    assert_eq!(info(&mut client, "replication", "role")?, "slave");
+    assert_eq!(info(&mut client, "replication", "role")?, "master");
+    Ok(())
+}
+
+#[test]
+fn a_new_primary_accepts_a_repeated_request_only_if_it_has_all_writes() -> Result<()> {
+    let (old, new) = pair(Role::Subject, Role::Subject)?;
+    fail_over(&old, &new)?;
+    wait_for_link(&old)?;
+    let mut client = old.connect()?;
+    let id = info(&mut client, "replication", "master_replid2")?;
+    let offset = number(&mut client, "replication", "second_repl_offset")?;
+    let ask = |id: &str, offset: u64| new.connect()?.command(&format!("PSYNC {id} {offset} FAILOVER"));
+    assert!(ask(&id, offset + 1)?.is_error());
+    assert!(ask(&"1".repeat(40), offset)?.is_error());
+    let reply = format!("{:?}", ask(&id, offset)?);
+    assert!(reply.starts_with("+CONTINUE"), "{reply}");
     Ok(())
 }
 

@@ -164,6 +164,11 @@ impl ReplicaHandshake {
         self.greeting.wanted
     }
 
+    /// Returns `true` once the handshake has reached `PSYNC ... FAILOVER`.
+    pub fn has_requested_failover(&self) -> bool {
+        self.greeting.fails_over && self.awaited == [ExpectedReply::Psync]
+    }
+
     /// Handles a line from the primary. An empty line is a keepalive.
     ///
     /// # Errors

@@ -221,7 +221,11 @@ async fn perform_handshake(
     client.queue_encoded(&first);
     let mut alive = false;
     loop {
-        match handshake.line(&next_line(replication, &mut client).await?)? {
+        let line = next_line(replication, &mut client).await;
+        if line.is_err() && handshake.has_requested_failover() {
+            replication.failover.note_lost_reply();
+        }
+        match handshake.line(&line?)? {
             HandshakeStep::Wait => {}
             HandshakeStep::Send(bytes) => {
                 if !std::mem::replace(&mut alive, true) {
@@ -295,7 +299,7 @@ fn greeting(replication: &Replication, link: &PrimaryLink) -> Greeting {
                 end,
             }
         },
-        fails_over: replication.failover.record_failover_request(),
+        fails_over: replication.failover.state() == failover::FailoverState::InProgress,
         promotable: link.has_sentinel.load(Ordering::Relaxed)
             && config.replica_priority() > 0
             && !replication.engine.keyspace.is_empty(),

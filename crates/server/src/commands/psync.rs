@@ -14,7 +14,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Scope, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
-use holdfast_replication::failover::{FAILOVER_ID_ERROR, PSYNC_FAILOVER_ERROR};
+use holdfast_replication::failover::FAILOVER_ID_ERROR;
 use holdfast_replication::replica;
 use holdfast_replication_log::{
     Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset,
@@ -97,16 +97,24 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             // This node is a replica and must catch up with its primary before it is promoted.
             return Ok(Flow::Wait(WaitReason::Replication.until_woken()));
         }
-        take_over(call, args.get(1))?;
+        take_over(call, args.get(1), offset)?;
     }
     attach(call, ask, false)
 }
 
 /// Handles PSYNC FAILOVER: promotes this fully caught-up replica at its primary's request.
-fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
+///
+/// The old primary repeats the request if the reply was lost. That succeeds if this server has all of its writes.
+fn take_over(call: &mut Call<'_, '_>, id: &[u8], offset: i64) -> Result<(), ServerError> {
     let server = Arc::clone(call.server);
     if !server.engine.role.is_replica() {
-        return Err(ServerError(format!("ERR {PSYNC_FAILOVER_ERROR}")));
+        if let Some(previous) = server.replication.history().second()
+            && ReplId::parse(id) == Some(previous.id)
+            && u64::try_from(offset) == Ok(to_psync_offset(previous.end))
+        {
+            return Ok(());
+        }
+        return Err(ServerError::new("ERR PSYNC FAILOVER can't be sent to a master."));
     }
     let ours = server.replication.history().id();
     if ReplId::parse(id) != Some(ours) {
