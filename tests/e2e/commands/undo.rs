@@ -328,6 +328,22 @@ fn an_undone_change_of_the_protocol_or_of_subscriptions_closes_the_connection() 
 }
 
 #[test]
+fn a_transaction_that_only_reads_takes_back_its_select_if_it_fails() -> Result<()> {
+    let (_server, mut client) = start(Options::new())?;
+    run(
+        &mut client,
+        "SELECT 1; SETRANGE large 1000000 x; SELECT 0; CONFIG SET maxmemory 32mb",
+    )?;
+    run(
+        &mut client,
+        &format!("MULTI; SELECT 1{}", "; GETRANGE large 1 -1".repeat(400)),
+    )?;
+    ensure!(client.command("EXEC")?.is_error());
+    assert_eq!(client.command("EXISTS large")?.integer(), Some(0));
+    Ok(())
+}
+
+#[test]
 fn a_reload_commits_the_commands_before_it_and_their_replies_arrive() -> Result<()> {
     let ((primary, mut client), (replica, _)) = (start(Options::new())?, start(Options::new())?);
     follow(&replica, primary.address())?;

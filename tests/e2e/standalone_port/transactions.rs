@@ -211,6 +211,11 @@ fn an_undone_block_leaves_no_client_with_two_users() -> Result<()> {
     let reply = run_block(client, &["SET b 1", "AUTH app x", too_large])?;
     assert!(reply.contains("EXECABORT"), "{reply}");
     assert!(client.command("GET b").is_err(), "the client is disconnected");
+
+    let client = &mut cluster.connect_standalone(1)?;
+    let reply = run_block(client, &["SET b 1", "DEBUG RELOAD", too_large, "AUTH app x"])?;
+    assert!(reply.contains("The rest of the transaction"), "{reply}");
+    assert!(client.command("GET b").is_err(), "the client is disconnected");
     Ok(())
 }
 

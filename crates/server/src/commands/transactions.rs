@@ -272,8 +272,9 @@ fn run_queue(call: &mut Call<'_, '_>, multi: &Multi, locked: &mut Locked<'_>) ->
     // A delayed message could reach this client although it has subscribed later, or miss it.
     let publishes_at_once = first_delivery_change.is_some()
         && (call.session.subscriptions() > 0 || queue.iter().any(|(entry, _)| changes_subscriptions(entry)));
+    let sets_connection = |(entry, _): &(&CommandEntry, _)| entry.is(Flags::SETS_CONNECTION);
     let begin_journal = |w: &mut Worker| {
-        if last_write.is_some() {
+        if last_write.is_some() || queue.iter().any(sets_connection) {
             undo::begin(w);
         }
         if publishes_at_once && let Some(transaction) = &mut w.command.transaction {
@@ -307,8 +308,10 @@ fn run_queue(call: &mut Call<'_, '_>, multi: &Multi, locked: &mut Locked<'_>) ->
             let stays = |entry: &CommandEntry| {
                 entry.is(Flags::SETS_CONNECTION) && entry.spec.log_role != LogRole::Select
             };
+            // If a part has committed, the entry node repeats the settings of the rest too.
+            let repeats_discarded = savepoint.next > 0 && queue[savepoint.next..].iter().any(sets_connection);
             let has_diverged = call.session.client.has_flag(flag::GUEST)
-                && queue[..=index].iter().any(|(entry, _)| stays(entry));
+                && (repeats_discarded || queue[..=index].iter().any(|(entry, _)| stays(entry)));
             // The client could not know which protocol and subscriptions it has now.
             let must_close = has_diverged
                 || first_delivery_change.is_some_and(|first| first <= index)
