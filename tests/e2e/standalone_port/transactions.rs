@@ -228,9 +228,13 @@ fn a_forwarded_block_may_fail_to_log_in_and_may_skip_a_reply() -> Result<()> {
     let reply = run_block(client, &["GET b", "AUTH app wrong"])?;
     assert!(reply.contains("WRONGPASS"), "{reply}");
     expect(client, &[("ACL WHOAMI", r#""default""#)])?;
-    client.send_raw(b"MULTI\r\nCLIENT REPLY SKIP\r\nSELECT 1\r\nSET b 1\r\nEXEC\r\nINCR b\r\nINCR b\r\n")?;
-    for expected in ["+OK", "+QUEUED", "+QUEUED", "+QUEUED", ":3"] {
-        assert_eq!(next(client)?, expected);
+    for write in ["SET b 1", "MSET a 1 b 1"] {
+        let lines =
+            format!("MULTI\r\nCLIENT REPLY SKIP\r\nSELECT 1\r\n{write}\r\nEXEC\r\nINCR b\r\nINCR b\r\n");
+        client.send_raw(lines.as_bytes())?;
+        for expected in ["+OK", "+QUEUED", "+QUEUED", "+QUEUED", ":3"] {
+            assert_eq!(next(client)?, expected);
+        }
     }
     Ok(())
 }

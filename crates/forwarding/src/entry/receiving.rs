@@ -251,8 +251,8 @@ impl Entry {
         let has_run = reply.is_empty() || (reply.starts_with(b"*") && !reply.starts_with(b"*-1"));
         if !settings.is_empty() && has_run {
             self.apply_settings(session, &settings, reply, w);
-            // The transaction may have run CLIENT REPLY ON.
-            self.queue.get(number).is_muted &= session.replies != Replies::On;
+            // The transaction may have run CLIENT REPLY.
+            self.queue.get(number).is_muted = session.replies != Replies::On;
         }
     }
 
