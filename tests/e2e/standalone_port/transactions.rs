@@ -10,7 +10,7 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Server;
 use holdfast_tests::wait::wait_until;
 
-use super::{expect, next, own_port, strings};
+use super::{expect, next, own_port, strings, wait_for_blocked};
 
 // With three primaries, the keys `b`, `c` and `a` are on the first, second and third.
 
@@ -236,6 +236,26 @@ fn a_forwarded_block_may_fail_to_log_in_and_may_skip_a_reply() -> Result<()> {
             assert_eq!(next(client)?, expected);
         }
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pop_over_shards_stays_blocked_while_one_of_them_is_drained() -> Result<()> {
+    // The key `b` is on node 0, and `a` on node 3.
+    let cluster = Cluster::start(Setup::standalone(4, 0))?;
+    let (waiter, pusher) = (
+        &mut cluster.connect_standalone(1)?,
+        &mut cluster.connect_standalone(1)?,
+    );
+    waiter.send(&["BLPOP", "a", "b", "0"])?;
+    wait_for_blocked(pusher, 1)?;
+    own_port(&cluster, 0)?.text(&["CLUSTER", "DRAIN", cluster.id(3)])?;
+    wait_until("the node has left", || {
+        Ok(cluster.cluster_info(1, "cluster_known_nodes")? == "3")
+    })?;
+    expect(pusher, &[("RPUSH a job", ":1")])?;
+    assert_eq!(next(waiter)?, r#"*2 "a" "job""#);
     Ok(())
 }
 

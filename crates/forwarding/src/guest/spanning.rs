@@ -185,6 +185,7 @@ impl Guest {
                 self.keep_reply(start, w);
                 return Ok(None);
             }
+            Some(Err(Stop::Drained)) => return Err(Refused::NotOwner),
             Some(Err(Stop::Unknown)) => return fail(UNKNOWN_OUTCOME, w),
             Some(Err(Stop::Lost | Stop::Retry | Stop::Promised)) | None => {
                 // The entry node repeats the request at the next primary, which knows the outcome.

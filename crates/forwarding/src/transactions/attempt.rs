@@ -46,6 +46,8 @@ pub(crate) enum Stop {
     Promised,
     /// The request has had no effect, because it has waited for too long. Holds the error reply.
     TimedOut(&'static str),
+    /// The request has had no effect, and must wait on another node, because this one has given up its last slot.
+    Drained,
     /// The request may or may not have taken effect.
     Unknown,
     /// The request has had no effect, and gets this error.

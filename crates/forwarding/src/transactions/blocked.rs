@@ -96,6 +96,9 @@ pub(crate) async fn run_blocking(
         let owned = &mut own.commands[0].1;
         *owned = blocking::resolved(Args::new(&owned.frame().ok_or(Stop::Lost)?), &wait.resolved);
         loop {
+            if !is_serving_keys(forwarding) {
+                return Err(Stop::Drained);
+            }
             registration.renew(&job)?;
             job.commands[0].1.frame().into_iter().for_each(&report);
             tokio::select! {
@@ -111,6 +114,13 @@ pub(crate) async fn run_blocking(
             return result;
         }
     }
+}
+
+/// Returns `true` if this node's group has keys. Otherwise it may soon leave the cluster, and take its receipts with it.
+fn is_serving_keys(forwarding: &Forwarding) -> bool {
+    let view = forwarding.cluster.view();
+    let group = view.state.node_group_of(view.me);
+    group.is_some_and(|group| view.groups_with_keys().contains(&group.id))
 }
 
 /// Returns how the job's command would block if its keys were missing.
