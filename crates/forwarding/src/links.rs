@@ -29,6 +29,8 @@ use crate::{Forwarding, Task, guest, placement, visit};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum time between a failed connection attempt and the next.
 pub(crate) const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// Additional time until the next attempt to reach a node that serves no keys.
+const REPLICA_RECONNECT_DELAY: Duration = Duration::from_millis(450);
 /// Buffer size of a link from this node to itself, in bytes.
 const LOOPBACK_BYTES: usize = 64 << 10;
 
@@ -104,7 +106,8 @@ pub(crate) fn failing_for(forwarding: &Arc<Forwarding>, node: NodeId) -> Duratio
 /// Connects to `node`, and runs the link until it fails or the node's role changes. Guests on a former primary are of
 /// no use, and the node may be unable to say so.
 ///
-/// A failed attempt to reach a primary is repeated, because idle clients and [`failing_for`] depend on it.
+/// A failed attempt is repeated while the node is a member. Idle clients and [`failing_for`] depend on that, and a command for all
+/// nodes skips a replica whose last attempt has failed.
 async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     let cluster = &forwarding.cluster;
     let role = |view: &View| {
@@ -146,8 +149,12 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     forwarding.engine.waits.wake(WaitReason::Cluster);
     let is_home = || placement::home(&cluster.view()) == Some(node);
     let name = cluster.view().state.name_of(node);
+    let had_failed = before.is_some_and(|before| before.failure.is_some());
     match connected {
         Ok((link, stream)) => {
+            if had_failed {
+                tracing::info!("Requests can be forwarded to node {name} again");
+            }
             if is_home() {
                 forwarding.announce_home();
             }
@@ -162,14 +169,18 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
             link.close();
         }
         Err(error) => {
-            if before.is_none_or(|before| before.failure.is_none()) {
+            if !had_failed {
                 tracing::warn!("Cannot forward requests to node {name}: {error}");
             }
             tokio::time::sleep(RECONNECT_DELAY).await;
-            if placement::primaries(&cluster.view()).any(|primary| primary == node) {
+            if !placement::primaries(&cluster.view()).any(|primary| primary == node) {
+                if let Some(outbound) = forwarding.links.outbound.lock().get_mut(&(node, lane)) {
+                    outbound.failing_since = None;
+                }
+                tokio::time::sleep(REPLICA_RECONNECT_DELAY).await;
+            }
+            if cluster.view().state.nodes.contains_key(&node) {
                 let _is_connecting = get(&forwarding, node, lane);
-            } else if let Some(outbound) = forwarding.links.outbound.lock().get_mut(&(node, lane)) {
-                outbound.failing_since = None;
             }
         }
     }

@@ -116,3 +116,33 @@ fn a_transaction_changes_the_connection_although_its_entry_node_is_paused() -> R
     expect(&mut own_port(&cluster, 1)?, &[("CLIENT PAUSE 600000 ALL", "+OK")])?;
     expect(client, &[("EXEC", "*2 +OK +OK"), ("INCR b", ":2")])
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_command_for_all_nodes_reaches_a_replica_that_was_down_earlier() -> Result<()> {
+    // The replica must not count as failed, so that the entry node tries to reach it.
+    let setup = Setup::standalone(1, 2)
+        .directive("io-threads", "1")
+        .directive("cluster-node-timeout", "15000")
+        .directive("cluster-failover-time", "5000");
+    let mut cluster = Cluster::start(setup)?;
+    let client = &mut cluster.connect_standalone(PRIMARY)?;
+    let replica = if cluster.leader() == Some(REPLICA) {
+        2
+    } else {
+        REPLICA
+    };
+    cluster.kill(replica);
+    expect(client, &[("CONFIG SET hz 11", "+OK")])?;
+    cluster.restart_node(replica)?;
+    cluster.wait_until_healthy()?;
+    wait_until("the link is back", || {
+        let log = cluster.server(PRIMARY)?.log();
+        Ok(log.matches("Cannot forward requests").count() == log.matches("can be forwarded").count())
+    })?;
+    expect(client, &[("CONFIG SET hz 12", "+OK")])?;
+    expect(
+        &mut own_port(&cluster, replica)?,
+        &[("CONFIG GET hz", r#"*2 "hz" "12""#)],
+    )
+}
