@@ -589,7 +589,8 @@ impl Connection<'_> {
         }
     }
 
-    fn report_close(&self, error: &anyhow::Error) {
+    /// Reports that the server has closed the connection.
+    pub fn report_close(&self, error: &anyhow::Error) {
         let (node, symptom) = (self.node, "a connection is closed without a cause");
         let mut excuses = vec![NodeDown(node), Outage, VisibleChange, TooFewReplicas];
         let pending = self.client.pending_bulk_len();

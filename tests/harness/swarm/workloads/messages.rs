@@ -15,7 +15,7 @@ use crate::swarm::findings::Cause::{
     Disturbance, EvictionOfAnyKey, LostWrites, MemoryFull, Outage, VisibleChange,
 };
 use crate::swarm::findings::Check;
-use crate::swarm::session::{Connection, Outcome, Session, Words, command};
+use crate::swarm::session::{Connection, Outcome, Session, Shared, Words, command};
 use crate::wait::Pauses;
 
 /// After a disturbance, a message may be lost. A client then waits only this long for it.
@@ -256,13 +256,11 @@ impl Workload for Blocked {
 }
 
 /// Waits until `count` clients have their places in a key's queue. Gives up if a disturbance may have removed one.
-fn await_waiters(admin: &mut Session<'_>, queue: &str, count: usize) -> Option<()> {
-    let (shared, stopwatch) = (admin.shared, admin.shared.stalls.stopwatch());
-    // The first command leads a cluster client to the owner.
-    let lines = [format!("EXISTS {queue}"), format!("DEBUG WAITERS {queue}")];
-    let mut pauses = Pauses::default();
-    let commands = lines.map(|line| command(&line));
-    while admin.call(queue, &commands).reply()? != Reply::Integer(count as i64) {
+fn await_waiters(shared: &Shared, admin: &mut Connection<'_>, queue: &str, count: usize) -> Option<()> {
+    let stopwatch = shared.stalls.stopwatch();
+    let (mut pauses, commands) = (Pauses::default(), [command(&format!("DEBUG WAITERS {queue}"))]);
+    // Errors are not judged, because a planned failover may fail an administrative command.
+    while admin.exchange(&commands)? != [Reply::Integer(count as i64)] {
         let gives_up =
             shared.is_disturbed.load(Relaxed) && shared.stalls.has_exceeded(stopwatch, DISTURBED_TIMEOUT);
         if gives_up || shared.is_late(stopwatch) {
@@ -277,10 +275,10 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
     let shared = session.shared;
     let queue = key(number, &format!("jobs:{}:{number}", episode(session)));
     // A cluster client learns the owner from this.
-    session
-        .call(&queue, &[command(&format!("EXISTS {queue}"))])
-        .reply()?;
-    let (mut waiters, mut admin) = (Vec::new(), shared.admin_session());
+    let (mut admin, exists) = (shared.admin_session(), [command(&format!("EXISTS {queue}"))]);
+    session.call(&queue, &exists).reply()?;
+    admin.call(&queue, &exists).reply()?;
+    let (mut waiters, mut admin) = (Vec::new(), admin.open(&queue)?);
     for _ in 0..WAITERS {
         let empty = key(
             number
@@ -294,14 +292,16 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
         let pop = command(&format!("BLPOP {empty} {queue} 0"));
         let mut waiter = session.open(&queue)?;
         waiter.send(std::slice::from_ref(&pop))?;
-        if await_waiters(&mut admin, &queue, waiters.len() + 1).is_none() {
-            let reply = waiter.receive_except_invalidations(|_| true).ok()?;
-            let detail = format!("{queue}: {reply:?}");
-            waiter.judge(&[pop], Vec::from_iter(reply));
-            shared.suspect(Check::Ending, "a client does not block", detail, &[Disturbance]);
+        waiters.push(waiter);
+        if await_waiters(shared, &mut admin, &queue, waiters.len()).is_none() {
+            for waiter in &mut waiters {
+                let reply = waiter.receive_except_invalidations(|_| true);
+                let reply = reply.inspect_err(|error| waiter.report_close(error)).ok()?;
+                waiter.judge(std::slice::from_ref(&pop), Vec::from_iter(reply));
+            }
+            shared.suspect(Check::Ending, "a client does not block", &queue, &[Disturbance]);
             return None;
         }
-        waiters.push(waiter);
     }
     session.pause(BLOCKED_MS);
     let jobs = Vec::from_iter((0..WAITERS).map(|job| job.to_string()));
@@ -321,7 +321,8 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
     }
     for (waiter, job) in waiters.iter_mut().zip(&jobs) {
         let gives_up = |waited| waited > DISTURBED_TIMEOUT && shared.has_fault.load(Relaxed);
-        let Some(reply) = waiter.receive_except_invalidations(gives_up).ok()? else {
+        let reply = waiter.receive_except_invalidations(gives_up);
+        let Some(reply) = reply.inspect_err(|error| waiter.report_close(error)).ok()? else {
             shared.suspect(
                 Check::Ending,
                 "a blocked client is not served",
