@@ -315,7 +315,7 @@ impl World {
             port: 6379,
             ip: None,
             wanted,
-            fails_over: false,
+            failover_offset: None,
             promotable: false,
             codecs: Vec::new(),
         });

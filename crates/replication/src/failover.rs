@@ -14,7 +14,7 @@
 //! GETACK. It steps down only while all stripes are locked, so the target cannot miss a write.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_base_notify::Subscription;
@@ -70,12 +70,16 @@ pub struct Failover {
     attempt: Mutex<u64>,
     /// True if a `PSYNC ... FAILOVER` of this attempt got no reply.
     has_lost_reply: AtomicBool,
+    /// The log offset that the target has acknowledged, or 0 if FORCE did not wait for that.
+    acked_offset: AtomicU64,
     /// `Some` while a failover is running.
     stop: Mutex<Option<WriteStop>>,
 }
 
 /// The error that a replica with another history returns for `PSYNC ... FAILOVER`.
 pub const FAILOVER_ID_ERROR: &str = "PSYNC FAILOVER replid must match my replid.";
+/// The error that a replica returns for `PSYNC ... FAILOVER` if it has restarted from an older file.
+pub const FAILOVER_OFFSET_ERROR: &str = "PSYNC FAILOVER needs writes that I have lost.";
 
 impl Failover {
     /// Returns the current stage of the failover.
@@ -85,6 +89,11 @@ impl Failover {
 
     fn set(&self, state: FailoverState) {
         self.state.store(state as u8, Ordering::Release);
+    }
+
+    /// Returns the log offset that the target must have, if the next PSYNC should ask it to take over.
+    pub fn required_offset(&self) -> Option<u64> {
+        (self.state() == FailoverState::InProgress).then(|| self.acked_offset.load(Ordering::Relaxed))
     }
 
     /// Records that a `PSYNC ... FAILOVER` got no reply, so the target may have taken over.
@@ -171,12 +180,14 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         return;
     }
     if let Err(refusal) = answer {
+        let is_replica = refusal.contains(FAILOVER_ID_ERROR) || refusal.contains(FAILOVER_OFFSET_ERROR);
         // After a lost reply, even "I am a primary" proves nothing. Redis says so if it has taken over, and any target
         // says so if it has restarted without the data. A Holdfast that has taken over accepts the request again.
-        if failover.has_lost_reply.load(Ordering::Relaxed) && !refusal.contains(FAILOVER_ID_ERROR) {
+        if failover.has_lost_reply.load(Ordering::Relaxed) && !is_replica {
             tracing::warn!(
-                "The failover target may be the primary already, so writes stay paused. If it is not, or lacks the data, send \
-                 FAILOVER ABORT. Otherwise send CLIENT PAUSE with WRITE, FAILOVER ABORT, and REPLICAOF with its address."
+                "The failover target may be the primary already, so writes stay paused. If it is not, or lacks the data, make it \
+                 a replica of this server, and send FAILOVER ABORT. Otherwise send CLIENT PAUSE 600000 WRITE, FAILOVER ABORT, \
+                 REPLICAOF with its address, and CLIENT UNPAUSE."
             );
         } else {
             tracing::warn!("The failover target replied: {refusal}");
@@ -298,6 +309,8 @@ fn step_down_for(
     if end.is_some() {
         tracing::info!("Failover target {host}:{port} is synced, failing over.");
     }
+    let acked = end.map_or(0, |end| end - GETACK.len() as u64);
+    failover.acked_offset.store(acked, Ordering::Relaxed);
     failover.set(FailoverState::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
     // While its link is up, the target waits for the rest of the log, which FORCE must prevent. Otherwise the link stays

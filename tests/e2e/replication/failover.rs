@@ -322,6 +322,27 @@ fn a_target_that_restarts_before_it_is_asked_aborts_a_failover() -> Result<()> {
 }
 
 #[test]
+fn a_target_that_lacks_what_it_has_acknowledged_aborts_a_failover() -> Result<()> {
+    // The real target is outdated. Another replica acknowledges in its name, as it would have done before a restart.
+    let (primary, outdated) = pair(Role::Subject, Role::Subject)?;
+    let mut client = primary.connect()?;
+    outdated.connect()?.command("CONFIG SET masterauth wrong")?;
+    assert_eq!(client.command("CLIENT KILL TYPE replica")?, Reply::Integer(1));
+    let announced = Options::new().directive("replica-announce-port", &outdated.address().port().to_string());
+    let replica = Server::start(Role::Subject, &announced)?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    client.command("SET second 2")?;
+    assert_eq!(client.command("FAILOVER")?, Reply::ok());
+    wait_until("the failover is over", || {
+        Ok(info(&mut client, "replication", "master_failover_state")? == "no-failover")
+    })?;
+    assert_eq!(client.command("INCR second")?, Reply::Integer(3));
+    assert_eq!(info(&mut outdated.connect()?, "replication", "role")?, "slave");
+    Ok(())
+}
+
+#[test]
 fn a_new_primary_accepts_a_repeated_request_only_if_it_has_all_writes() -> Result<()> {
     let (old, new) = pair(Role::Subject, Role::Subject)?;
     fail_over(&old, &new)?;

@@ -59,8 +59,9 @@ pub struct Greeting {
     pub cluster: Option<ClusterLink>,
     /// The requested kind of synchronization.
     pub wanted: ResumePoint,
-    /// True during FAILOVER, when this server is the old primary and is connecting to the replica that will replace it.
-    pub fails_over: bool,
+    /// `Some` during FAILOVER, when this server is the old primary and is connecting to the replica that will replace it.
+    /// That replica may take over only if its log reaches this offset.
+    pub failover_offset: Option<u64>,
     /// True if Sentinel may promote this replica, and its data came from the primary that it is now reconnecting to.
     pub promotable: bool,
     /// The names of the codecs that the primary may use.
@@ -166,7 +167,7 @@ impl ReplicaHandshake {
 
     /// Returns `true` once the handshake has reached `PSYNC ... FAILOVER`.
     pub fn has_requested_failover(&self) -> bool {
-        self.greeting.fails_over && self.awaited == [ExpectedReply::Psync]
+        self.greeting.failover_offset.is_some() && self.awaited == [ExpectedReply::Psync]
     }
 
     /// Handles a line from the primary. An empty line is a keepalive.
@@ -188,7 +189,7 @@ impl ReplicaHandshake {
             ExpectedReply::Pong => {
                 // A primary whose disk fails needs its replicas most, but such a server must not become a primary. The
                 // target of a failover may have lost its link.
-                let harmless = if self.greeting.fails_over {
+                let harmless = if self.greeting.failover_offset.is_some() {
                     "-MASTERDOWN"
                 } else {
                     "-MISCONF"
@@ -284,9 +285,12 @@ impl ReplicaHandshake {
             ResumePoint::Everything => command(&[b"PSYNC", b"?", b"-1"]),
             ResumePoint::Rest { id, end } => {
                 let first = to_psync_offset(end).to_string();
+                let required = self.greeting.failover_offset.map(|offset| offset.to_string());
                 let mut words: Vec<&[u8]> = vec![b"PSYNC", id.as_str().as_bytes(), first.as_bytes()];
-                if self.greeting.fails_over {
+                if let Some(required) = &required {
+                    // Redis and Valkey ignore the offset.
                     words.push(b"FAILOVER");
+                    words.push(required.as_bytes());
                 }
                 command(&words)
             }
@@ -357,7 +361,7 @@ mod tests {
             ip: None,
             cluster: None,
             wanted,
-            fails_over: false,
+            failover_offset: None,
             promotable: false,
             codecs: Vec::new(),
         }
@@ -390,7 +394,7 @@ mod tests {
         for fails_over in [false, true] {
             let accepts = |line: &[u8]| {
                 let (mut handshake, _) = ReplicaHandshake::begin(Greeting {
-                    fails_over,
+                    failover_offset: fails_over.then_some(0),
                     ..greeting(rest())
                 });
                 handshake.line(line).is_ok()

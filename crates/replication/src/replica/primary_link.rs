@@ -299,7 +299,7 @@ fn greeting(replication: &Replication, link: &PrimaryLink) -> Greeting {
                 end,
             }
         },
-        fails_over: replication.failover.state() == failover::FailoverState::InProgress,
+        failover_offset: replication.failover.required_offset(),
         promotable: link.has_sentinel.load(Ordering::Relaxed)
             && config.replica_priority() > 0
             && !replication.engine.keyspace.is_empty(),

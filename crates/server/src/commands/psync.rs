@@ -14,7 +14,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Scope, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
-use holdfast_replication::failover::FAILOVER_ID_ERROR;
+use holdfast_replication::failover::{FAILOVER_ID_ERROR, FAILOVER_OFFSET_ERROR};
 use holdfast_replication::replica;
 use holdfast_replication_log::{
     Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset,
@@ -96,6 +96,12 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         {
             // This node is a replica and must catch up with its primary before it is promoted.
             return Ok(Flow::Wait(WaitReason::Replication.until_woken()));
+        }
+        // A Holdfast primary adds the offset that this replica has acknowledged.
+        let acked = (args.len() > 4).then(|| parse_i64(args.get(4))).flatten();
+        let has_lost_writes = acked.and_then(|acked| u64::try_from(acked).ok()) > Some(has);
+        if has_lost_writes && server.engine.role.is_replica() {
+            return Err(ServerError(format!("ERR {FAILOVER_OFFSET_ERROR}")));
         }
         take_over(call, args.get(1), offset)?;
     }
