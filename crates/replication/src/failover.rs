@@ -68,18 +68,13 @@ pub struct Failover {
     state: AtomicU8,
     /// The number of the current failover attempt. A thread that belongs to an earlier attempt must stop.
     attempt: Mutex<u64>,
-    /// True if a `PSYNC ... FAILOVER` of this attempt got no reply.
-    has_lost_reply: AtomicBool,
+    /// True if the target may have taken over, although this attempt has not completed.
+    is_in_doubt: AtomicBool,
     /// The log offset that the target has acknowledged, or 0 if FORCE did not wait for that.
     acked_offset: AtomicU64,
     /// `Some` while a failover is running.
     stop: Mutex<Option<WriteStop>>,
 }
-
-/// The error that a replica with another history returns for `PSYNC ... FAILOVER`.
-pub const FAILOVER_ID_ERROR: &str = "PSYNC FAILOVER replid must match my replid.";
-/// The error that a replica returns for `PSYNC ... FAILOVER` if it has restarted from an older file.
-pub const FAILOVER_OFFSET_ERROR: &str = "PSYNC FAILOVER needs writes that I have lost.";
 
 impl Failover {
     /// Returns the current stage of the failover.
@@ -96,9 +91,14 @@ impl Failover {
         (self.state() == FailoverState::InProgress).then(|| self.acked_offset.load(Ordering::Relaxed))
     }
 
-    /// Records that a `PSYNC ... FAILOVER` got no reply, so the target may have taken over.
-    pub fn note_lost_reply(&self) {
-        self.has_lost_reply.store(true, Ordering::Relaxed);
+    /// Records that the target may have taken over. Only its acceptance or the operator can then end the failover.
+    pub fn note_doubt(&self) {
+        self.is_in_doubt.store(true, Ordering::Relaxed);
+        tracing::warn!(
+            "The failover target may have taken over, so writes stay paused. If this lasts, find out which server has the newer \
+             data. To keep this server's, make the target its replica, and send FAILOVER ABORT here. To keep the target's, send it \
+             REPLICAOF NO ONE. Then send CLIENT PAUSE 600000 WRITE, FAILOVER ABORT, REPLICAOF with its address, and CLIENT UNPAUSE here."
+        );
     }
 
     /// Returns `true` while a FAILOVER is running, during which the log should not grow.
@@ -143,7 +143,7 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
     }
     *attempt += 1;
     let number = *attempt;
-    failover.has_lost_reply.store(false, Ordering::Relaxed);
+    failover.is_in_doubt.store(false, Ordering::Relaxed);
     failover.set(FailoverState::WaitingForSync);
     *failover.stop.lock() = Some(WriteStop::paused(&replication.engine, StopCause::Failover));
     drop(attempt);
@@ -180,15 +180,10 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         return;
     }
     if let Err(refusal) = answer {
-        let is_replica = refusal.contains(FAILOVER_ID_ERROR) || refusal.contains(FAILOVER_OFFSET_ERROR);
-        // After a lost reply, even "I am a primary" proves nothing. Redis says so if it has taken over, and any target
-        // says so if it has restarted without the data. A Holdfast that has taken over accepts the request again.
-        if failover.has_lost_reply.load(Ordering::Relaxed) && !is_replica {
-            tracing::warn!(
-                "The failover target may be the primary already, so writes stay paused. If it is not, or lacks the data, make it \
-                 a replica of this server, and send FAILOVER ABORT. Otherwise send CLIENT PAUSE 600000 WRITE, FAILOVER ABORT, \
-                 REPLICAOF with its address, and CLIENT UNPAUSE."
-            );
+        // No refusal removes a doubt. A target that is a primary may have restarted without the data, and one that is a
+        // replica may have restarted with newer writes. A Holdfast that has taken over accepts the request again.
+        if failover.is_in_doubt.load(Ordering::Relaxed) {
+            failover.note_doubt();
         } else {
             tracing::warn!("The failover target replied: {refusal}");
             end(replication, "Failover target rejected psync request");

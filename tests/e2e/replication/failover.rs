@@ -278,6 +278,7 @@ fn fail_over_to(target: &FakePrimary) -> Result<(Server, Server)> {
     let (primary, replica) = (start(Role::Subject)?, Server::start(Role::Subject, &announced)?);
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
+    primary.connect()?.command("SET first 1")?;
     assert_eq!(primary.connect()?.command("FAILOVER")?, Reply::ok());
     Ok((primary, replica))
 }
@@ -289,11 +290,12 @@ fn a_refusal_after_a_lost_reply_neither_completes_nor_aborts_a_failover() -> Res
         match connection {
             0 => {} // the reply is lost
             1 => link.send(b"-BUSY A script is running\r\n"),
+            2 => link.send(b"-ERR PSYNC FAILOVER replid must match my replid.\r\n"),
             _ => link.send(IS_A_PRIMARY),
         }
     })?;
     let (primary, _replica) = fail_over_to(&target)?;
-    target.wait_for_psyncs(4)?;
+    target.wait_for_psyncs(5)?;
     let mut client = primary.connect()?;
     assert_eq!(
         info(&mut client, "replication", "master_failover_state")?,
@@ -301,6 +303,23 @@ fn a_refusal_after_a_lost_reply_neither_completes_nor_aborts_a_failover() -> Res
     );
     assert_eq!(client.command("FAILOVER ABORT")?, Reply::ok());
     assert_eq!(client.command("SET again 1")?, Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn a_snapshot_of_older_data_does_not_complete_a_failover() -> Result<()> {
+    let target = FakePrimary::start(|connection, link, note| {
+        link.perform_handshake().into_iter().for_each(note);
+        match connection {
+            0 => link.send(format!("+FULLRESYNC {} 1\r\n", "1".repeat(40)).as_bytes()),
+            _ => link.send(IS_A_PRIMARY),
+        }
+    })?;
+    let (primary, _replica) = fail_over_to(&target)?;
+    target.wait_for_psyncs(3)?;
+    let mut client = primary.connect()?;
+    assert_eq!(client.command("FAILOVER ABORT")?, Reply::ok());
+    assert_eq!(client.command("INCR first")?, Reply::Integer(2));
     Ok(())
 }
 

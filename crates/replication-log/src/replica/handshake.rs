@@ -120,6 +120,9 @@ pub enum HandshakeRefusal {
     /// The primary replied with CONTINUE to a request for a full synchronization.
     #[error("MASTER wants to continue a history that this replica does not have")]
     NothingToContinue,
+    /// The target of FAILOVER offers a snapshot from before [`Greeting::failover_offset`].
+    #[error("The failover target has taken over with older data than it had acknowledged")]
+    OutdatedTarget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,8 +11,8 @@ use holdfast_engine::routing::endpoint;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::wait::WaitReason;
 use holdfast_replication_log::replica::{
-    AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, MAX_LINE_BYTES, ReconnectBackoff,
-    ReplicaHandshake, ResumePoint,
+    AttemptFailure, Auth, ClusterLink, Greeting, HandshakeRefusal, HandshakeStep, MAX_LINE_BYTES,
+    ReconnectBackoff, ReplicaHandshake, ResumePoint,
 };
 use holdfast_replication_log::{ReplId, to_psync_offset};
 use rand::RngExt;
@@ -216,14 +216,14 @@ async fn perform_handshake(
     tracing::info!("MASTER <-> REPLICA sync started");
     link.set_state(LinkState::Handshake, replication.engine.steady_ms());
     let greeting = greeting(replication, link);
-    let wanted = greeting.wanted;
+    let (wanted, failover_offset) = (greeting.wanted, greeting.failover_offset);
     let (mut handshake, first) = ReplicaHandshake::begin(greeting);
     client.queue_encoded(&first);
     let mut alive = false;
     loop {
         let line = next_line(replication, &mut client).await;
         if line.is_err() && handshake.has_requested_failover() {
-            replication.failover.note_lost_reply();
+            replication.failover.note_doubt();
         }
         match handshake.line(&line?)? {
             HandshakeStep::Wait => {}
@@ -239,6 +239,13 @@ async fn perform_handshake(
                     tracing::info!("Partial resynchronization not possible (no cached master)");
                 }
                 client.queue_encoded(&bytes);
+            }
+            // Redis and Valkey take over even if they have restarted from an older file.
+            HandshakeStep::Full { offset, .. }
+                if failover_offset.is_some_and(|required| offset < required) =>
+            {
+                replication.failover.note_doubt();
+                return Err(HandshakeRefusal::OutdatedTarget.into());
             }
             answer @ (HandshakeStep::Full { .. } | HandshakeStep::Continue { .. }) => {
                 for refused in handshake.refused() {

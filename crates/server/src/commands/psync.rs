@@ -14,7 +14,6 @@ use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Scope, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
-use holdfast_replication::failover::{FAILOVER_ID_ERROR, FAILOVER_OFFSET_ERROR};
 use holdfast_replication::replica;
 use holdfast_replication_log::{
     Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset,
@@ -101,7 +100,9 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let acked = (args.len() > 4).then(|| parse_i64(args.get(4))).flatten();
         let has_lost_writes = acked.and_then(|acked| u64::try_from(acked).ok()) > Some(has);
         if has_lost_writes && server.engine.role.is_replica() {
-            return Err(ServerError(format!("ERR {FAILOVER_OFFSET_ERROR}")));
+            return Err(ServerError::new(
+                "ERR PSYNC FAILOVER needs writes that I have lost.",
+            ));
         }
         take_over(call, args.get(1), offset)?;
     }
@@ -124,7 +125,9 @@ fn take_over(call: &mut Call<'_, '_>, id: &[u8], offset: i64) -> Result<(), Serv
     }
     let ours = server.replication.history().id();
     if ReplId::parse(id) != Some(ours) {
-        return Err(ServerError(format!("ERR {FAILOVER_ID_ERROR}")));
+        return Err(ServerError::new(
+            "ERR PSYNC FAILOVER replid must match my replid.",
+        ));
     }
     tracing::info!("Failover request received for replid {ours}.");
     let who = client_line(&call.session.client, call.w.steady_ms);
