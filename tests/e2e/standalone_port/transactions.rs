@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Setup};
+use holdfast_tests::cluster::{Cluster, Setup, slot_of};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Server;
 use holdfast_tests::wait::wait_until;
@@ -248,7 +248,7 @@ fn a_pop_over_shards_stays_blocked_while_one_of_them_is_drained() -> Result<()> 
         &mut cluster.connect_standalone(1)?,
         &mut cluster.connect_standalone(1)?,
     );
-    waiter.send(&["BLPOP", "a", "b", "0"])?;
+    waiter.send_raw(b"BLPOP a b 0\r\nDBSIZE\r\n")?;
     wait_for_blocked(pusher, 1)?;
     own_port(&cluster, 0)?.text(&["CLUSTER", "DRAIN", cluster.id(3)])?;
     wait_until("the node has left", || {
@@ -256,6 +256,25 @@ fn a_pop_over_shards_stays_blocked_while_one_of_them_is_drained() -> Result<()> 
     })?;
     expect(pusher, &[("RPUSH a job", ":1")])?;
     assert_eq!(next(waiter)?, r#"*2 "a" "job""#);
+    assert_eq!(next(waiter)?, ":0");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_command_behind_a_blocked_one_includes_a_shard_that_was_added_meanwhile() -> Result<()> {
+    let mut cluster = Cluster::start(Setup::standalone(2, 0))?;
+    let (waiter, pusher) = (
+        &mut cluster.connect_standalone(1)?,
+        &mut cluster.connect_standalone(1)?,
+    );
+    waiter.send_raw(b"BLPOP b 0\r\nDBSIZE\r\n")?;
+    wait_for_blocked(pusher, 1)?;
+    let (new, slot) = (cluster.add_node(&[])?, slot_of(b"a"));
+    cluster.join(new)?;
+    cluster.wait_for_migration(1, &cluster.migrate(1, new, slot, slot)?)?;
+    expect(pusher, &[("SET a 1", "+OK"), ("RPUSH b job", ":1")])?;
+    assert_eq!([next(waiter)?, next(waiter)?], [r#"*2 "b" "job""#, ":1"]);
     Ok(())
 }
 

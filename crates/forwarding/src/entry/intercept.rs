@@ -99,6 +99,14 @@ impl Entry {
             || (self.is_cluster_client && !may_cross_slots(entry, plan.frame))
         {
             return self.run_in_turn(session, entry, plan, w);
+        } else if !self.queue.is_empty()
+            && matches!(
+                Placement::of(entry, plan.frame),
+                Placement::Primaries(_) | Placement::Nodes
+            )
+        {
+            // Choose the nodes only when it is this command's turn. Shards may come and go while an earlier one is blocked.
+            return self.stall(Pace::Draining);
         }
         let slot = if is_queued {
             Ok(None)
