@@ -15,6 +15,8 @@ use super::workloads::{data_slots, fill};
 
 /// A fault that lasts this long may outlast `cluster-primary-wait-time`, which is 15 s, with the node's restart.
 const LONG_FAULT: Duration = Duration::from_secs(10);
+/// The faults that keep a node's threads from running.
+const PROCESS_PAUSES: &[&str] = &["freeze", "pauses", "pause-others", "throttle", "throttle-all"];
 
 /// What has happened in the current episode.
 #[derive(Default)]
@@ -147,7 +149,9 @@ impl Run<'_> {
         }
         let requires_replica = shared.has("min-in-sync-replicas")
             || shared.has("stated-shape two-replicas !replication-acks=none");
+        let has_paused = events.steps.iter().any(|step| PROCESS_PAUSES.contains(step));
         for (cause, is_present) in [
+            (Cause::ProcessPause, has_paused),
             (Cause::Stall, has_stalled),
             (Cause::Disturbance, is_disturbed),
             (Cause::Outage, has_outage),

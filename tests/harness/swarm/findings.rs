@@ -46,6 +46,8 @@ pub(super) enum Cause {
     Disturbance,
     /// The machine kept a node from running.
     Stall,
+    /// A step kept a node from running.
+    ProcessPause,
     /// A shard or the whole cluster may have stopped serving for a while.
     Outage,
     /// This node was stopped, impaired or removed.

@@ -61,6 +61,11 @@ const ERRORS: &[(&str, bool, &[Cause])] = &[
     ("NOREPLICAS", true, &[TooFewReplicas]),
     ("OOM ", true, &[MemoryFull]),
     ("MISCONF", true, &[DiskFault]),
+    (
+        "within tier-read-timeout",
+        true,
+        &[DiskFault, Stall, ProcessPause],
+    ),
     ("IOERR", true, &[DiskFault, Stall]),
     ("BUSY ", true, &[Stall, DiskFault, Outage]),
 ];
