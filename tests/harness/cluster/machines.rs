@@ -311,13 +311,18 @@ impl Machines {
 
     /// Returns the lines that report a panic, from the logs in the folder of [`Setup::logs`].
     pub fn panics(&self, logs: &Path) -> Result<Vec<String>> {
-        let mut panics = Vec::new();
+        self.log_lines(logs, PANIC)
+    }
+
+    /// Returns the lines that contain `text`, from the logs in the folder of [`Setup::logs`].
+    pub fn log_lines(&self, logs: &Path, text: &str) -> Result<Vec<String>> {
+        let mut lines = Vec::new();
         for node in 0..self.cluster.count() {
             let log = std::fs::read(logs.join(format!("node{node}.log")))?;
             let log = String::from_utf8_lossy(&log);
-            panics.extend(log.lines().filter(|line| line.contains(PANIC)).map(str::to_owned));
+            lines.extend(log.lines().filter(|line| line.contains(text)).map(str::to_owned));
         }
-        Ok(panics)
+        Ok(lines)
     }
 
     fn remove_process(&mut self, node: usize) {

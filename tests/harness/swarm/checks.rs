@@ -30,6 +30,8 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Counters whose growth the checks report.
 #[derive(Default)]
 pub(super) struct SeenCounters {
+    /// Number of log lines about a nearly full reserve.
+    full_reserves: usize,
     panics: BTreeSet<String>,
     oom_kills: BTreeMap<usize, u64>,
     /// `evicted_keys` of each process, by its `run_id`.
@@ -111,6 +113,18 @@ impl Run<'_> {
                 self.restore_until(time, workloads),
             );
         }
+    }
+
+    /// Notes [`ReserveFull`] if the logs show it for this episode.
+    pub fn note_full_reserve(&mut self) -> Result<()> {
+        let count = self
+            .machines
+            .log_lines(self.output, "the memory beside maxmemory was nearly full")?
+            .len();
+        if std::mem::replace(&mut self.seen.full_reserves, count) < count && self.shared.has("wasteful") {
+            self.cause(ReserveFull);
+        }
+        Ok(())
     }
 
     /// Reports the processes that have ended on their own, and the panics.

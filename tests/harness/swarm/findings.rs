@@ -68,6 +68,8 @@ pub(super) enum Cause {
     TooFewReplicas,
     /// The data does not fit into `maxmemory`.
     MemoryFull,
+    /// Wasteful clients ran, and a node has logged that it evicted clients from a nearly full reserve.
+    ReserveFull,
     /// The data does not fit, and the policy evicts keys.
     Eviction,
     /// The nodes that could take over data are too small for it.

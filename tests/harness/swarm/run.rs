@@ -127,6 +127,7 @@ fn run_episodes(scenario: &Scenario, shared: &Shared, output: &Path) -> Result<R
         let mut features = shared.features.clone();
         run.events.steps.iter().for_each(|name| features.add(name));
         run.check_processes()?;
+        run.note_full_reserve()?;
         let causes = run.causes(stopwatch);
         let general = causes
             .iter()

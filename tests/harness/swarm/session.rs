@@ -42,6 +42,10 @@ const BACK_OFF: Duration = Duration::from_millis(20);
 /// The standalone port passes a longer reply on in pieces. A change of roles meanwhile closes the connection, as
 /// docs/guide/standalone-port.md says.
 const MAX_BUFFERED_REPLY_BYTES: usize = 1 << 20;
+/// A client with this many bytes of buffers may be evicted from a nearly full reserve, as docs/guide/memory.md says.
+const LARGE_CLIENT_BYTES: usize = 32 << 10;
+/// A part of the last reply to an evicted client.
+const EVICTED: &str = "more than the clients' share";
 const MAX_REDIRECTIONS: usize = 16;
 /// An episode keeps at most this many suspicions with the same symptom and excuses.
 const MAX_REPETITIONS: usize = 2;
@@ -60,6 +64,8 @@ const ERRORS: &[(&str, bool, &[Cause])] = &[
     ("TRYAGAIN", true, &[Outage, KeyMigration]),
     ("NOREPLICAS", true, &[TooFewReplicas]),
     ("OOM ", true, &[MemoryFull]),
+    ("bytes that it may take", false, &[ReserveFull]),
+    (EVICTED, false, &[]),
     ("MISCONF", true, &[DiskFault]),
     (
         "within tier-read-timeout",
@@ -144,6 +150,8 @@ pub(super) struct Connection<'s> {
     pub node: usize,
     client: Client,
     is_impatient: bool,
+    /// True once a request has had [`LARGE_CLIENT_BYTES`].
+    is_large: bool,
     /// Number of push messages that have arrived among replies.
     pub skipped_pushes: usize,
 }
@@ -256,6 +264,7 @@ impl Shared {
             node,
             client,
             is_impatient: false,
+            is_large: false,
             skipped_pushes: 0,
         })
     }
@@ -498,6 +507,7 @@ impl Connection<'_> {
         commands
             .iter()
             .for_each(|words| encode_command(words, &mut bytes));
+        self.is_large |= bytes.len() >= LARGE_CLIENT_BYTES;
         self.client.send_raw(&bytes)
     }
 
@@ -569,6 +579,9 @@ impl Connection<'_> {
             join_short(&commands[commands.len() / 2])
         );
         let mut excuses = causes.to_vec();
+        if *part == EVICTED && self.is_large {
+            excuses.push(ReserveFull);
+        }
         if causes.contains(&Outage) {
             excuses.push(NodeDown(self.node));
         }
@@ -601,6 +614,9 @@ impl Connection<'_> {
         let pending = self.client.pending_bulk_len();
         if self.shared.has("standalone-port") && pending > Some(MAX_BUFFERED_REPLY_BYTES) {
             excuses.push(PlannedChange);
+        }
+        if self.is_large || pending >= Some(LARGE_CLIENT_BYTES) {
+            excuses.push(ReserveFull);
         }
         self.shared.suspect(
             Check::Replies,
