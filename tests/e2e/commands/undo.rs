@@ -336,7 +336,10 @@ fn a_transaction_that_only_reads_takes_back_its_select_if_it_fails() -> Result<(
     )?;
     run(
         &mut client,
-        &format!("MULTI; SELECT 1{}", "; GETRANGE large 1 -1".repeat(400)),
+        &format!(
+            "MULTI; SELECT 1{}",
+            "; EVAL_RO return(redis.call(ARGV[1],KEYS[1])) 1 large GET".repeat(400)
+        ),
     )?;
     ensure!(client.command("EXEC")?.is_error());
     assert_eq!(client.command("EXISTS large")?.integer(), Some(0));
