@@ -156,6 +156,7 @@ impl Run<'_> {
             (Cause::Disturbance, is_disturbed),
             (Cause::Outage, has_outage),
             (Cause::MemoryFull, is_full),
+            (Cause::CompetingRequests, shared.has("wasteful maxmemory")),
             (Cause::Eviction, is_full && shared.has("maxmemory-policy")),
             (Cause::SmallSpares, shared.has("small-spares maxmemory")),
             (Cause::EvictionOfAnyKey, is_full && is_any_key_evicted),

@@ -70,6 +70,8 @@ pub(super) enum Cause {
     MemoryFull,
     /// Wasteful clients ran, and a node has logged that it evicted clients from a nearly full reserve.
     ReserveFull,
+    /// Wasteful clients competed for the reserve of the smallest container that the guides permit.
+    CompetingRequests,
     /// The data does not fit, and the policy evicts keys.
     Eviction,
     /// The nodes that could take over data are too small for it.

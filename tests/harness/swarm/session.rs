@@ -64,7 +64,7 @@ const ERRORS: &[(&str, bool, &[Cause])] = &[
     ("TRYAGAIN", true, &[Outage, KeyMigration]),
     ("NOREPLICAS", true, &[TooFewReplicas]),
     ("OOM ", true, &[MemoryFull]),
-    ("bytes that it may take", false, &[ReserveFull]),
+    ("bytes that it may take", false, &[CompetingRequests]),
     (EVICTED, false, &[]),
     ("MISCONF", true, &[DiskFault]),
     (
