@@ -214,14 +214,19 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         move |(persistence, ..), result| {
             let rewriting = &persistence.aof.rewriting;
             let result = result.and_then(|result| result);
+            let is_wanted = persistence.engine.config.appendonly();
             match &result {
                 Ok(()) => tracing::info!(
                     seconds = began.elapsed().as_secs_f64(),
                     "Background AOF rewrite finished successfully"
                 ),
                 // As in Redis, this is no failure that monitoring should report.
-                Err(_) if was_on && !persistence.engine.config.appendonly() => {
-                    tracing::info!("Background AOF rewrite cancelled, because appendonly was turned off");
+                Err(error) if persistence.snapshots.is_cancelled() || (was_on && !is_wanted) => {
+                    tracing::info!("Background AOF rewrite stopped: {error}");
+                    // INFO must not suggest that a new AOF is complete.
+                    rewriting
+                        .scheduled
+                        .fetch_or(is_wanted && !was_on, Ordering::Relaxed);
                     return;
                 }
                 Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
@@ -520,6 +525,26 @@ mod tests {
         assert!(rewriting.may_begin(now_ms));
         rewriting.note_end(now_ms, began, true, MAX_BACKOFF_MINUTES);
         assert!(rewriting.may_begin(now_ms + 1000), "it is the first again");
+    }
+
+    #[test]
+    fn a_cancelled_rewrite_is_no_failure_but_a_first_base_is_still_due() {
+        for has_base in [true, false] {
+            let persistence =
+                crate::testing::persistence(Arc::new(MemoryFs::new()), &["--appendonly", "yes"]);
+            if has_base {
+                let dir = persistence.aof.open_dir(&persistence).expect("a directory");
+                create_at_startup(&persistence, dir).expect("it starts");
+            }
+            let (snapshots, rewriting) = (&persistence.snapshots, &persistence.aof.rewriting);
+            let claim = snapshots.claim_when_free(Purpose::Rewrite, QueuePosition::Last);
+            snapshots.cancel();
+            begin_in_background(&persistence, claim).expect("it begins");
+            drop(snapshots.claim_when_free(Purpose::Save, QueuePosition::Last));
+            assert!(!rewriting.last_failed());
+            assert_eq!(rewriting.scheduled.load(Ordering::Relaxed), !has_base);
+            let _disk_works = persistence.aof.stop(&persistence);
+        }
     }
 
     #[test]
