@@ -1,12 +1,13 @@
 //! FAILOVER: a replica takes over, and no acknowledged write is lost.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{digest, info, number};
 use holdfast_tests::failover::{Plan, campaign, fail_over};
-use holdfast_tests::replication::{FakePrimary, follow, wait_for_link, wait_for_sync};
+use holdfast_tests::replication::{Asked, FakePrimary, follow, small_rdb, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -306,20 +307,61 @@ fn a_refusal_after_a_lost_reply_neither_completes_nor_aborts_a_failover() -> Res
     Ok(())
 }
 
-#[test]
-fn a_snapshot_of_older_data_does_not_complete_a_failover() -> Result<()> {
-    let target = FakePrimary::start(|connection, link, note| {
-        link.perform_handshake().into_iter().for_each(note);
-        match connection {
-            0 => link.send(format!("+FULLRESYNC {} 1\r\n", "1".repeat(40)).as_bytes()),
-            _ => link.send(IS_A_PRIMARY),
+/// Starts a failover target that offers a snapshot with a high offset. `describe` edits its reply to INFO, in which it
+/// has all acknowledged writes but the last `missing` bytes.
+fn target_with_snapshot(missing: u64, describe: fn(String) -> String) -> Result<FakePrimary> {
+    let (id, request) = ("1".repeat(40), OnceLock::new());
+    FakePrimary::start(move |_, link, note| {
+        let Some(first) = link.command() else { return };
+        if first[0] == "INFO" {
+            let asked: &Asked = request.get().expect("PSYNC comes first");
+            let offset = asked[3].parse::<u64>().expect("an offset") + 1 - missing;
+            let text = describe(format!(
+                "master_replid:{id}\r\nmaster_replid2:{}\r\nsecond_repl_offset:{offset}\r\n",
+                asked[0]
+            ));
+            return link.send(format!("${}\r\n{text}\r\n", text.len()).as_bytes());
         }
-    })?;
+        link.send(b"+PONG\r\n");
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
+        note(asked.clone());
+        match request.set(asked) {
+            Ok(()) => link.full_sync(&id, 1_000_000, &small_rdb(3)),
+            Err(_) => link.send(IS_A_PRIMARY),
+        }
+    })
+}
+
+#[test]
+fn a_snapshot_that_may_lack_writes_does_not_complete_a_failover() -> Result<()> {
+    for target in [
+        target_with_snapshot(1, |text| text)?,
+        target_with_snapshot(0, |text| text.replace("replid:1", "replid:2"))?,
+        target_with_snapshot(0, |text| text.replace("replid2:", "replid2:0"))?,
+        target_with_snapshot(0, |_| String::new())?,
+    ] {
+        let (primary, _replica) = fail_over_to(&target)?;
+        target.wait_for_psyncs(3)?;
+        let mut client = primary.connect()?;
+        assert_eq!(client.command("FAILOVER ABORT")?, Reply::ok());
+        assert_eq!(client.command("INCR first")?, Reply::Integer(2));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_snapshot_with_all_acknowledged_writes_completes_a_failover() -> Result<()> {
+    let target = target_with_snapshot(0, |text| text)?;
     let (primary, _replica) = fail_over_to(&target)?;
-    target.wait_for_psyncs(3)?;
+    target.wait_for_psyncs(2)?;
     let mut client = primary.connect()?;
-    assert_eq!(client.command("FAILOVER ABORT")?, Reply::ok());
-    assert_eq!(client.command("INCR first")?, Reply::Integer(2));
+    assert_eq!(
+        info(&mut client, "replication", "master_failover_state")?,
+        "no-failover"
+    );
+    assert_eq!(info(&mut client, "replication", "role")?, "slave");
     Ok(())
 }
 

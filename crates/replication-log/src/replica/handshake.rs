@@ -120,8 +120,8 @@ pub enum HandshakeRefusal {
     /// The primary replied with CONTINUE to a request for a full synchronization.
     #[error("MASTER wants to continue a history that this replica does not have")]
     NothingToContinue,
-    /// The target of FAILOVER offers a snapshot from before [`Greeting::failover_offset`].
-    #[error("The failover target has taken over with older data than it had acknowledged")]
+    /// The target of FAILOVER offers a snapshot that may lack the writes up to [`Greeting::failover_offset`].
+    #[error("The failover target has taken over, but may lack writes that it had acknowledged")]
     OutdatedTarget,
 }
 

@@ -15,6 +15,7 @@ use holdfast_replication_log::replica::{
     ReconnectBackoff, ReplicaHandshake, ResumePoint,
 };
 use holdfast_replication_log::{ReplId, to_psync_offset};
+use holdfast_resp::RespValue;
 use rand::RngExt;
 
 use super::super::failover;
@@ -27,6 +28,8 @@ use crate::Replication;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for connecting to the primary.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of the primary's reply to `INFO replication`, which has a line for each replica.
+const MAX_INFO_BYTES: usize = 64 << 10;
 
 /// The main loop of the replica thread. Replicates from the configured primary, if any, until shutdown.
 pub fn run(replication: &Arc<Replication>) {
@@ -240,20 +243,61 @@ async fn perform_handshake(
                 }
                 client.queue_encoded(&bytes);
             }
-            // Redis and Valkey take over even if they have restarted from an older file.
-            HandshakeStep::Full { offset, .. }
-                if failover_offset.is_some_and(|required| offset < required) =>
-            {
-                replication.failover.note_doubt();
-                return Err(HandshakeRefusal::OutdatedTarget.into());
-            }
             answer @ (HandshakeStep::Full { .. } | HandshakeStep::Continue { .. }) => {
+                if let (HandshakeStep::Full { id, .. }, Some(required @ 1..)) = (&answer, failover_offset) {
+                    verify_failover_target(replication, link, *id, required).await?;
+                }
                 for refused in handshake.refused() {
                     tracing::info!("(Non critical) Master does not understand REPLCONF: {refused}");
                 }
                 return Ok((client, answer, wanted == ResumePoint::Everything));
             }
         }
+    }
+}
+
+/// Checks that the target of FAILOVER, which offers a snapshot with replication ID `id`, had this server's log up to offset
+/// `required` when it took over.
+///
+/// Redis and Valkey take over even if they have restarted from an older file. The snapshot's offset proves nothing, because
+/// it includes the target's own writes. INFO tells where the two histories diverge.
+async fn verify_failover_target(
+    replication: &Replication,
+    link: &PrimaryLink,
+    id: ReplId,
+    required: u64,
+) -> Result<(), HandshakeRefusal> {
+    let info = read_replication_info(replication, link)
+        .await
+        .unwrap_or_else(|error| {
+            tracing::warn!("Cannot read INFO from the failover target: {error}");
+            String::new()
+        });
+    let field = |name: &str| {
+        info.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    };
+    let diverges_at = field("second_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
+    if field("master_replid") == Some(id.as_str())
+        && field("master_replid2") == Some(replication.history().id().as_str())
+        && diverges_at >= Some(to_psync_offset(required))
+    {
+        return Ok(());
+    }
+    replication.failover.note_doubt();
+    Err(HandshakeRefusal::OutdatedTarget)
+}
+
+/// Returns the primary's reply to `INFO replication`, read on a new connection.
+async fn read_replication_info(replication: &Replication, link: &PrimaryLink) -> Result<String, LinkError> {
+    let config = &replication.engine.config;
+    let mut client = connect(replication, link).await?;
+    client.limits.max_reply_bytes = MAX_INFO_BYTES;
+    client.log_in(&config.masteruser(), &config.masterauth()).await?;
+    client.queue(&[b"INFO", b"replication"]);
+    match client.value().await? {
+        RespValue::Bulk(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        other => Err(LinkError::Io(std::io::Error::other(other.to_string()))),
     }
 }
 
