@@ -1,4 +1,4 @@
-//! The one way in which the server stops writes: for a failover, a migration, a backup or a shutdown.
+//! The one way in which the server stops writes: for a failover, a migration, a backup, a shutdown or an outdated AOF.
 //!
 //! The owner of a [`WriteStop`] takes those of these steps that it needs. Dropping the guard ends them all.
 //!
@@ -36,6 +36,8 @@ pub enum StopCause {
     Shutdown,
     /// All primaries are about to start the snapshots of a backup.
     Backup,
+    /// This primary's append-only file is from before a full sync, so a restart would lose new writes.
+    OutdatedAof,
     /// These slots are getting another owner. Writes to other slots continue.
     Handoff(SlotSet),
 }
@@ -48,6 +50,7 @@ const BACKUP: u8 = 8;
 const HANDOFF: u8 = 16;
 const LOG_CLOSED: u8 = 32;
 const FINAL_SAVE: u8 = 64;
+const OUTDATED_AOF: u8 = 128;
 
 /// The stops that have paused writes. A write checks them with its stripes locked, so a stop's owner that has waited
 /// for those locks knows that no write has missed it.
@@ -168,7 +171,7 @@ impl WriteStops {
     /// Returns `true` if the writes to all slots are paused.
     #[inline(always)]
     pub fn pauses_all_slots(&self) -> bool {
-        self.has(FAILOVER | CLUSTER_FAILOVER | SHUTDOWN | BACKUP)
+        self.has(FAILOVER | CLUSTER_FAILOVER | SHUTDOWN | BACKUP | OUTDATED_AOF)
     }
 
     /// Returns `true` during the handoff of any slot.
@@ -217,6 +220,7 @@ impl WriteStops {
             (SHUTDOWN, "shutdown_in_progress"),
             (FAILOVER | CLUSTER_FAILOVER, "failover_in_progress"),
             (BACKUP, "backup_in_progress"),
+            (OUTDATED_AOF, "aof_rewrite_in_progress"),
         ];
         reasons
             .into_iter()
@@ -244,6 +248,7 @@ impl PausedStop {
             StopCause::Shutdown if self.has_closed_log => SHUTDOWN | FINAL_SAVE,
             StopCause::Shutdown => SHUTDOWN,
             StopCause::Backup => BACKUP,
+            StopCause::OutdatedAof => OUTDATED_AOF,
             StopCause::Handoff(_) => HANDOFF,
         };
         cause | if self.has_closed_log { LOG_CLOSED } else { 0 }
@@ -254,7 +259,9 @@ impl StopCause {
     fn slots(&self) -> SlotSet {
         match self {
             Self::Handoff(slots) => slots.clone(),
-            Self::Failover | Self::ClusterFailover | Self::Shutdown | Self::Backup => SlotSet::all(),
+            Self::Failover | Self::ClusterFailover | Self::Shutdown | Self::Backup | Self::OutdatedAof => {
+                SlotSet::all()
+            }
         }
     }
 }

@@ -34,6 +34,8 @@ use holdfast_config::Appendfsync;
 use holdfast_engine::gate;
 use holdfast_engine::memory::Share;
 use holdfast_engine::throttle::Cause;
+use holdfast_engine::wait::WaitReason;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_persistence_files::aof::{AofDir, AofDirError};
 use holdfast_persistence_files::fs::{Fs, WriteFile};
 use holdfast_replication_log::{LogPosition, LogReader};
@@ -103,6 +105,8 @@ pub struct Aof {
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     needs_new_base: AtomicBool,
+    /// `Some` while the writes of a primary wait for that base.
+    write_stop: Mutex<Option<WriteStop>>,
     /// The log offset up to which the AOF is synced to disk. With `appendfsync no`, this is the written offset instead.
     safe: AtomicU64,
     /// The log offset up to which the AOF is synced to disk, with every `appendfsync` policy.
@@ -137,6 +141,7 @@ impl Default for Aof {
             rotation: Mutex::new(None),
             rotates: AtomicBool::new(false),
             needs_new_base: AtomicBool::new(false),
+            write_stop: Mutex::new(None),
             safe: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             written: AtomicU64::new(0),
@@ -252,6 +257,7 @@ impl Aof {
             };
             if end == WriterExit::LogGone {
                 for_writer.aof.needs_new_base.store(true, Ordering::Release);
+                for_writer.aof.update_write_stop(&for_writer);
                 for_writer.aof.ended(&for_writer);
             }
             end
@@ -284,9 +290,10 @@ impl Aof {
             }
             self.set_state(AofState::On);
         }
+        // Replies must wait for the file before any paused write runs.
+        self.apply_policy(persistence);
         self.needs_new_base.store(false, Ordering::Release);
         self.report_error(persistence, None);
-        self.apply_policy(persistence);
         self.note_safe(persistence, self.safe.load(Ordering::Acquire));
         self.note_synced(persistence, 0);
     }
@@ -402,9 +409,24 @@ impl Aof {
 
     /// Marks the files as outdated right after a full synchronization. The writer thread also detects the
     /// synchronization, but only when it next reads the log.
-    pub fn mark_outdated(&self) {
-        if self.state() == AofState::On {
+    pub fn mark_outdated(&self, persistence: &Persistence) {
+        if persistence.engine.config.appendonly() {
             self.needs_new_base.store(true, Ordering::Release);
+            self.update_write_stop(persistence);
+        }
+    }
+
+    /// Pauses writes while this server is a primary with outdated files, and resumes them otherwise. Call this at a role
+    /// change, with all stripes locked.
+    pub fn update_write_stop(&self, persistence: &Persistence) {
+        let (engine, mut stop) = (&persistence.engine, self.write_stop.lock());
+        if !self.is_outdated() || !engine.config.appendonly() || engine.role.is_replica() {
+            *stop = None;
+        } else if stop.is_none() {
+            tracing::warn!(
+                "Writes wait until the append only file has been rewritten, because it is from before the last full sync. To accept them without a file, run CONFIG SET appendonly no."
+            );
+            *stop = Some(WriteStop::paused(engine, StopCause::OutdatedAof));
         }
     }
 
@@ -563,10 +585,15 @@ impl Aof {
 
     /// Handles a failure to write the base file, without which a restart cannot load the data. If a full sync has made
     /// the previous files outdated, clients still expect durability. The server then refuses writes until a new base
-    /// file exists.
+    /// file exists. A cancelled rewrite is no failure: writes keep waiting for the next one.
     fn mark_base_missing(&self, persistence: &Persistence, error: &str) {
-        if self.needs_new_base.load(Ordering::Acquire) && persistence.engine.config.appendonly() {
+        if self.is_outdated()
+            && persistence.engine.config.appendonly()
+            && !persistence.snapshots.is_cancelled()
+        {
             self.report_error(persistence, Some(error));
+            // The paused writes get the error too.
+            persistence.engine.waits.wake(WaitReason::Pause);
         }
     }
 
@@ -579,6 +606,7 @@ impl Aof {
         // Keep only the strerror text, like Redis.
         let plain = |text: &str| text.split(" (os error").next().unwrap_or(text).to_owned();
         persistence.engine.set_aof_error(error.map(plain));
+        self.update_write_stop(persistence);
     }
 
     /// Throttles client writes while too much data is waiting for the disk.

@@ -294,6 +294,7 @@ impl Replication {
             self.resume(place);
             self.disconnect_replicas();
         }
+        self.persistence.aof.update_write_stop(&self.persistence);
         self.engine.note_role(true);
         self.sentinel.reset(&self.engine);
         if self.engine.role.has_backlog() {
@@ -329,6 +330,7 @@ impl Replication {
         }
         self.divergence.clear();
         self.persistence.loading.set_discarded(false);
+        self.persistence.aof.update_write_stop(&self.persistence);
         self.engine.note_role(false);
         self.sentinel.reset(&self.engine);
         // Update the replica count for `min-replicas-to-write` now, so that the check is correct for the very first

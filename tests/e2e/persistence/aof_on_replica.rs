@@ -2,11 +2,14 @@
 //! must have the synced data and all later writes. The primary may be Redis or Holdfast.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{info, text};
 use holdfast_tests::client::Client;
 use holdfast_tests::datasets::fill;
+use holdfast_tests::replication::{follow, wait_for_link};
+use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 use tempfile::TempDir;
@@ -124,6 +127,76 @@ fn replica_killed_during_sync_has_old_or_new_data() -> Result<()> {
         }
         server.terminate()?;
     }
+    Ok(())
+}
+
+/// Starts a primary, and a replica in `dir` whose rewrite after the full sync lasts until `rdb-key-save-delay` is reset.
+fn pair_during_rewrite(dir: &Path) -> Result<(Server, Server)> {
+    let options = Options::new().directive("repl-diskless-sync-delay", "0");
+    let primary = Server::start(Role::Subject, &options)?;
+    primary.connect()?.command("DEBUG POPULATE 20000")?;
+    let options = with_file(dir, "always").directive("rdb-key-save-delay", "20000");
+    let replica = Server::start(Role::Subject, &options)?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    let mut client = replica.connect()?;
+    wait_until("the rewrite runs", || {
+        Ok(info(&mut client, "persistence", "aof_rewrite_in_progress")? == "1")
+    })?;
+    Ok((primary, replica))
+}
+
+/// Promotes the replica, and returns a client whose write waits.
+fn promote_and_write(replica: &Server) -> Result<Client> {
+    let mut writer = replica.connect()?;
+    assert_eq!(writer.command("REPLICAOF NO ONE")?, Reply::ok());
+    assert_eq!(writer.command("EXISTS key:1")?, Reply::Integer(1));
+    writer.send(&["SET", "after", "promotion"])?;
+    assert_eq!(writer.receive_within(Duration::from_millis(200))?, None);
+    Ok(writer)
+}
+
+#[test]
+fn a_replica_promoted_before_its_rewrite_ends_keeps_answered_writes() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (_primary, replica) = pair_during_rewrite(dir.path())?;
+    let mut writer = promote_and_write(&replica)?;
+    replica.connect()?.command("CONFIG SET rdb-key-save-delay 0")?;
+    assert_eq!(writer.receive()?, Reply::ok());
+    replica.kill()?;
+    let server = Server::start(Role::Subject, &with_file(dir.path(), "always"))?;
+    assert_eq!(server.connect()?.command("DBSIZE")?, Reply::Integer(20_001));
+    Ok(())
+}
+
+#[test]
+fn writes_stop_waiting_for_the_rewrite_without_an_aof_or_on_a_replica() -> Result<()> {
+    for is_demoted in [false, true] {
+        let dir = TempDir::new()?;
+        let (primary, replica) = pair_during_rewrite(dir.path())?;
+        let mut writer = promote_and_write(&replica)?;
+        if is_demoted {
+            follow(&replica, primary.address())?;
+        } else {
+            replica.connect()?.command("CONFIG SET appendonly no")?;
+        }
+        assert_eq!(writer.receive()?.is_error(), is_demoted);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_second_full_sync_during_the_rewrite_is_no_write_error() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (primary, replica) = pair_during_rewrite(dir.path())?;
+    let (mut source, mut client) = (primary.connect()?, replica.connect()?);
+    source.command("DEBUG CHANGE-REPL-ID")?;
+    source.command("CLIENT KILL TYPE replica")?;
+    let id = info(&mut source, "replication", "master_replid")?;
+    wait_until("the second sync has ended", || {
+        Ok(info(&mut client, "replication", "master_replid")? == id)
+    })?;
+    assert_eq!(info(&mut client, "persistence", "aof_last_write_status")?, "ok");
     Ok(())
 }
 

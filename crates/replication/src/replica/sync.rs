@@ -206,7 +206,7 @@ impl FullSync<'_> {
         replication.engine.set_loading(true);
         self.loading = Some(AnswersLoading(&replication.engine));
         persistence.loading.set_discarded(true);
-        persistence.aof.mark_outdated();
+        persistence.aof.mark_outdated(persistence);
         replication.follower.set_whole(false);
         replication.full_sync_done(new_id(), 0);
         self.applier.discard(locked);
@@ -266,7 +266,7 @@ impl FullSync<'_> {
             .load(&loaded.transactions)
             .map_err(LoadError::Transactions)?;
         change.commit(engine, || {});
-        persistence.aof.mark_outdated();
+        persistence.aof.mark_outdated(persistence);
         replication.full_sync_done(if engine.role.is_replica() { id } else { new_id() }, offset);
         let db = loaded.repl_stream_db.and_then(|db| u32::try_from(db).ok());
         replication.select_in_stream(db.unwrap_or(0));

@@ -330,12 +330,10 @@ fn log_reset_triggers_a_new_base() {
     assert!(run.write(3));
     let server = Arc::clone(&run.fixture.server);
     run.run("FLUSHALL");
-    server.engine.log.start_at(10_000_000);
-    run.next = 0;
     run.run("SET other 1");
-    while server.persistence.aof.state() != AofState::Off {
-        std::thread::yield_now();
-    }
+    run.replace_log();
+    run.next = 0;
+    assert!(server.engine.is_paused(), "no file would have a write");
     assert_eq!(
         server.engine.gate.open_to(),
         u64::MAX,
