@@ -151,6 +151,7 @@ fn promote_and_write(replica: &Server) -> Result<Client> {
     let mut writer = replica.connect()?;
     assert_eq!(writer.command("REPLICAOF NO ONE")?, Reply::ok());
     assert_eq!(writer.command("EXISTS key:1")?, Reply::Integer(1));
+    assert_eq!(writer.command("PUBLISH __sentinel__:hello a")?, Reply::Integer(0));
     writer.send(&["SET", "after", "promotion"])?;
     assert_eq!(writer.receive_within(Duration::from_millis(200))?, None);
     Ok(writer)

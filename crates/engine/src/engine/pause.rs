@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use holdfast_commands::spec::Flags;
 
 use super::Engine;
+use crate::observe::runs_script;
 use crate::registry::CommandEntry;
 use crate::session::Multi;
 use crate::wait::{Wait, WaitReason};
@@ -125,10 +126,15 @@ impl Engine {
     /// the throttle has stopped writes completely.
     #[cold]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> Option<Wait> {
-        let writes = |e: &CommandEntry| e.may_replicate();
+        let timeout_ms = self.client_pause_left_ms();
+        // Messages need no file, and Sentinel replaces a primary that does not answer its PUBLISH. If the file cannot be
+        // written, a script runs, so that its first write gets the error.
+        let awaits_only_aof = timeout_ms.is_none() && self.write_stops.awaits_only_aof();
+        let needs_no_aof =
+            |e: &CommandEntry| e.is(Flags::PUBLISHES) || (runs_script(e) && self.aof_error().is_some());
+        let writes = |e: &CommandEntry| e.may_replicate() && !(awaits_only_aof && needs_no_aof(e));
         let runs_writes =
             || entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e)));
-        let timeout_ms = self.client_pause_left_ms();
         if timeout_ms.is_none() && !self.write_stops.pauses_all_slots() {
             // Throttling does not delay a write that is only being queued in MULTI, because no data changes until EXEC.
             let wait = self.throttle.wait(waited);

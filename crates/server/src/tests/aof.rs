@@ -364,6 +364,8 @@ fn without_a_base_for_new_data_writes_are_refused() {
         "{refused}"
     );
     assert!(refused.ends_with(":3 "), "{refused}");
+    let refused = run.run("EVAL \"return redis.call('set', 'other', 1)\" 0");
+    assert!(refused.starts_with("-MISCONF"), "{refused}");
     failing.heal();
     assert!(run.rewrite());
     assert_eq!(run.run("SET other 1"), "+OK ");
