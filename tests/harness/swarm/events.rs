@@ -26,6 +26,8 @@ pub(super) struct Events {
     pub steps: Vec<&'static str>,
     /// The nodes that are dead or impaired now.
     pub down: BTreeSet<usize>,
+    /// True if a link is cut or slow. The nodes at its ends may be up.
+    pub has_network_fault: bool,
     /// The nodes that were restarted, killed or impaired, or whose replication was.
     pub disturbed: BTreeSet<usize>,
     /// The worst way in which each node's process ended.

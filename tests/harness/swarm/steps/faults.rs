@@ -338,6 +338,7 @@ fn replace_files(run: &mut Run<'_>, node: usize, files: RemainingFiles) -> Resul
 
 fn cut(run: &mut Run<'_>, nodes: &[usize], how: impl FnOnce(&Network)) -> Result<bool> {
     nodes.iter().for_each(|node| run.hit(*node, None));
+    run.events.has_network_fault = true;
     how(run.machines.cluster.network()?);
     Ok(true)
 }

@@ -192,7 +192,8 @@ fn failover(run: &mut Run<'_>, step: &Step, primary: usize) -> Result<bool> {
     let &[replica] = &run.layout.shard(0).replicas[..] else {
         return Ok(false);
     };
-    if !are_up(run, &[primary, replica]) || run.ensure_settled().is_err() {
+    // FAILOVER would wait for the link, which heals only after this step.
+    if run.events.has_network_fault || !are_up(run, &[primary, replica]) || run.ensure_settled().is_err() {
         return Ok(false);
     }
     run.begin_change();
