@@ -22,10 +22,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The long forms run only for a tag, or on request.
+        # Kubernetes and the release run only for a tag, or on request.
         script: >-
           ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch')
-          && '[".ci/run", "tests/kubernetes/run", "deploy/release"]' || '[".ci/run"]') }}
+          && '[".ci/run", "./run-tests --rest", "tests/kubernetes/run", "deploy/release"]'
+          || '[".ci/run", "./run-tests --rest"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # The scripts need Debian 12, root, and a Docker engine that sees the same files as they do.
