@@ -364,7 +364,7 @@ fn without_a_base_for_new_data_writes_are_refused() {
         "{refused}"
     );
     assert!(refused.ends_with(":3 "), "{refused}");
-    let refused = run.run("EVAL \"return redis.call('set', 'other', 1)\" 0");
+    let refused = run.run("EVAL redis.call('set','other',1) 0");
     assert!(refused.starts_with("-MISCONF"), "{refused}");
     failing.heal();
     assert!(run.rewrite());
