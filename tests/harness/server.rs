@@ -22,7 +22,7 @@ pub use self::binary::{Binary, Role, tool};
 use self::log::Log;
 use crate::client::Client;
 use crate::ports::free_port;
-use crate::wait::{wait_until, wait_within};
+use crate::wait::{MAX_EXTENSION, run_queue_waits, wait_until, wait_within};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -298,12 +298,12 @@ impl Server {
         })
     }
 
-    /// Waits until a server started with `launch` is ready.
+    /// Waits until a server started with `launch` is ready. Time in which it waits for a core extends the limit.
     ///
     /// # Errors
     /// Fails if the server exits or is not ready in time. The error includes its log.
     pub fn wait_until_ready(&mut self) -> Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
+        let began = Instant::now();
         loop {
             if self.log.wait_for(READY, Duration::from_millis(50)) {
                 return Ok(());
@@ -316,9 +316,11 @@ impl Server {
                     self.log()
                 );
             }
-            if Instant::now() > deadline {
+            let stalled = run_queue_waits(self.pid()).map(|(_, wait)| wait).max();
+            let limit = (START_TIMEOUT + stalled.unwrap_or_default()).min(START_TIMEOUT * MAX_EXTENSION);
+            if began.elapsed() > limit {
                 bail!(
-                    "{} did not log `{READY}` within {START_TIMEOUT:?}; its log:\n{}",
+                    "{} did not log `{READY}` within {limit:?}; its log:\n{}",
                     self.binary.path.display(),
                     self.log()
                 );

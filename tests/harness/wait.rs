@@ -4,6 +4,7 @@
 //! Must not know: servers.
 
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -14,6 +15,24 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// A wait continues after this many closed connections, because a server closes its clients' connections when its role
 /// changes. A condition that reuses a closed connection, or whose server has exited, still fails at once.
 const MAX_CLOSED_CONNECTIONS: usize = 5;
+
+/// A time limit that stalls extend ends after this multiple of its length, however long the machine has stalled.
+pub(crate) const MAX_EXTENSION: u32 = 10;
+
+/// Returns the total time for which each thread of a process has waited for a core. See `schedstat` in proc(5).
+pub(crate) fn run_queue_waits(pid: u32) -> impl Iterator<Item = (PathBuf, Duration)> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    threads.filter_map(|thread| {
+        let thread = thread.ok()?.path();
+        let fields = std::fs::read_to_string(thread.join("schedstat")).ok()?;
+        Some((
+            thread,
+            Duration::from_nanos(fields.split(' ').nth(1)?.parse().ok()?),
+        ))
+    })
+}
 
 /// Polls until `condition` returns `true`.
 ///

@@ -12,12 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::session::lock;
+use crate::wait::{MAX_EXTENSION, run_queue_waits};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(300);
 /// A delay of this length within one sample is a stall. It is less than a node's shortest timeout.
 const MIN_STALL: Duration = Duration::from_millis(180);
-/// A time limit ends after this multiple of its length, however long the machine has stalled.
-const MAX_EXTENSION: u32 = 10;
 
 /// The stalls of one run.
 #[derive(Default)]
@@ -85,22 +84,10 @@ impl Stalls {
         stopwatch.started.elapsed() > (limit + self.since(stopwatch) + unfinished).min(limit * MAX_EXTENSION)
     }
 
-    /// Returns the total time for which each thread of the nodes has waited for a core. See `schedstat` in proc(5).
+    /// Returns the total time for which each thread of the nodes has waited for a core.
     fn run_queue_waits(&self) -> HashMap<PathBuf, Duration> {
         let processes = lock(&self.processes).clone();
-        let threads = processes
-            .iter()
-            .flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")))
-            .flatten()
-            .flatten();
-        let wait = |thread: PathBuf| {
-            let fields = std::fs::read_to_string(thread.join("schedstat")).ok()?;
-            Some((
-                thread,
-                Duration::from_nanos(fields.split(' ').nth(1)?.parse().ok()?),
-            ))
-        };
-        threads.filter_map(|thread| wait(thread.path())).collect()
+        processes.into_iter().flat_map(run_queue_waits).collect()
     }
 }
 
