@@ -21,7 +21,7 @@ use crate::routing::route::Redirect;
 use crate::session::Session;
 use crate::transactions::STILL_HELD;
 use crate::wait::Wait;
-use crate::worker::Worker;
+use crate::worker::{Source, Worker};
 
 /// The stage of execution at which a command is checked.
 #[derive(Clone, Copy, Debug)]
@@ -174,6 +174,10 @@ pub fn admit(
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
         Locked(_),  Blocked(b)                   => checks::waiter_restore(w, b);
+        // Check that the AOF can store the writes, because this server may have been promoted since they arrived.
+        Locked(_),  Client(..) | Script(..)      => checks::aof_is_current(w, [entry]);
+        Locked(_),  Exec(_, queue)               => checks::aof_is_current(w, queue.iter().map(|(entry, _)| *entry));
+        Locked(_),  Queued(_)                    => checks::aof_after_own_promotion(w, entry);
         // Check that the keys of an optimistic read have not changed.
         Locked(l),  Client(s, _)                 => checks::unchanged(s, w, [(entry, *frame)], l);
         Locked(l),  Exec(s, queue)               => checks::unchanged(s, w, queued(queue), l);
@@ -209,6 +213,18 @@ pub fn confirm_reply(
         w.reply.truncate_to(mark);
         denial.reply(w);
     }
+}
+
+/// Checks that the AOF can store a write that cannot wait any more. The caller must hold the write's stripes.
+///
+/// # Errors
+/// Returns the reply for a client's write while the AOF is from before a full sync.
+#[inline(always)]
+pub fn ensure_current_aof(w: &Worker) -> Result<(), &'static str> {
+    if w.engine.write_stops.awaits_aof() && w.source == Source::Clients {
+        return Err("TRYAGAIN The append only file is being rewritten after a full sync");
+    }
+    Ok(())
 }
 
 impl ScriptState {

@@ -174,6 +174,12 @@ impl WriteStops {
         self.has(FAILOVER | CLUSTER_FAILOVER | SHUTDOWN | BACKUP | OUTDATED_AOF)
     }
 
+    /// Returns `true` during a stop for [`StopCause::OutdatedAof`].
+    #[inline(always)]
+    pub(crate) fn awaits_aof(&self) -> bool {
+        self.has(OUTDATED_AOF)
+    }
+
     /// Returns `true` if the writes to all slots are paused for no other cause than [`StopCause::OutdatedAof`].
     pub(crate) fn awaits_only_aof(&self) -> bool {
         self.summary.load(Ordering::Acquire) & !HANDOFF == OUTDATED_AOF

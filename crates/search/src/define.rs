@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
-use holdfast_engine::admission::{Moment, Requester, admit};
+use holdfast_engine::admission::{Moment, Requester, admit, ensure_current_aof};
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::worker::Source;
 use holdfast_engine::{blocking, execute};
@@ -105,6 +105,7 @@ fn commit(
     request.with_stripes(&stripes, |_, w| {
         admit(Moment::Run, Requester::Any, w, command, &args.frame())
             .map_err(|denial| ServerError(denial.into_text()))?;
+        ensure_current_aof(w).map_err(ServerError::new)?;
         let mut update = service.keeper.lock();
         update.is_provisional = is_in_transaction;
         if !Arc::ptr_eq(&update.current, before) {

@@ -171,6 +171,57 @@ fn a_replica_promoted_before_its_rewrite_ends_keeps_answered_writes() -> Result<
 }
 
 #[test]
+fn a_transaction_cannot_write_behind_its_own_promotion_during_the_rewrite() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (_primary, replica) = pair_during_rewrite(dir.path())?;
+    let mut client = replica.connect()?;
+    for command in [
+        "CONFIG SET replica-read-only no",
+        "MULTI",
+        "REPLICAOF NO ONE",
+        "SET a 1",
+        "EVAL return(redis.call('set',KEYS[1],1)) 1 b",
+        "FUNCTION FLUSH",
+    ] {
+        client.send(&command.split(' ').collect::<Vec<_>>())?;
+        assert!(!client.receive()?.is_error(), "{command}");
+    }
+    let replies = text(&mut client, "EXEC")?;
+    assert_eq!(replies.matches("TRYAGAIN").count(), 3, "{replies}");
+    assert_eq!(client.command("EXISTS a b")?, Reply::Integer(0));
+    Ok(())
+}
+
+#[test]
+fn a_write_that_waits_for_its_locks_during_the_promotion_waits_for_the_rewrite() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (_primary, replica) = pair_during_rewrite(dir.path())?;
+    // With several connections, at least one is on another thread than the transaction.
+    let mut writers = (0..4).map(|_| replica.connect()).collect::<Result<Vec<_>>>()?;
+    let mut client = replica.connect()?;
+    for command in ["MULTI", "DEBUG SLEEP 1", "REPLICAOF NO ONE"] {
+        client.command(command)?;
+    }
+    client.send(&["EXEC"])?;
+    for writer in &mut writers {
+        // A replica admits this script, and refuses only its write.
+        wait_until("the script waits", || {
+            writer.send(&["EVAL", "return redis.call('set', KEYS[1], 1)", "1", "a"])?;
+            Ok(writer.receive_within(Duration::from_millis(100))?.is_none())
+        })?;
+    }
+    assert!(!client.receive()?.is_error());
+    for writer in &mut writers {
+        // On a busy machine, the refusal of a script from before the promotion can arrive late.
+        if let Some(reply) = writer.receive_within(Duration::from_millis(100))? {
+            assert!(format!("{reply}").contains("READONLY"), "{reply}");
+        }
+    }
+    assert_eq!(client.command("EXISTS a")?, Reply::Integer(0));
+    Ok(())
+}
+
+#[test]
 fn writes_stop_waiting_for_the_rewrite_without_an_aof_or_on_a_replica() -> Result<()> {
     for is_demoted in [false, true] {
         let dir = TempDir::new()?;

@@ -14,7 +14,7 @@ use holdfast_resp::{Frame, OwnedFrame, Proto};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::keyspace::{HashedKey, Locked};
 
-use super::{Denial, ScriptState, slots};
+use super::{Denial, ScriptState, ensure_current_aof, slots};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
 use crate::client::flag;
@@ -457,6 +457,7 @@ pub(super) fn server_state_until_first_write(
     if entry.is(Flags::WRITE) {
         deny_if(is_read_only(w), READONLY)?;
         accepts_writes(w)?;
+        ensure_current_aof(w)?;
         has_enough_replicas(w)?;
     }
     deny_if(script.out_of_memory && entry.is(Flags::DENYOOM), OOM)
@@ -530,6 +531,31 @@ pub(super) fn recheck_slot(
         .is_some_and(|router| router.needs_recheck(&w.engine.write_stops))
     {
         slots::locked_command(session, w, entry, frame, locked)?;
+    }
+    Ok(())
+}
+
+/// Delays writes while the AOF is from before a full sync.
+#[inline(always)]
+pub(super) fn aof_is_current(
+    w: &Worker,
+    entries: impl IntoIterator<Item = &'static CommandEntry>,
+) -> Checked {
+    if w.engine.write_stops.awaits_aof()
+        && w.source == Source::Clients
+        && entries.into_iter().any(|entry| w.engine.needs_aof(entry))
+    {
+        return Err(Denial::Wait(WaitReason::Pause.until_woken()));
+    }
+    Ok(())
+}
+
+/// Refuses the writes that follow REPLICAOF NO ONE in a transaction, if the AOF is from before a full sync. They cannot
+/// wait, because the rewrite needs the transaction's locks.
+#[inline(always)]
+pub(super) fn aof_after_own_promotion(w: &Worker, entry: &CommandEntry) -> Checked {
+    if has_changed_role(w) && entry.is(Flags::WRITE) {
+        ensure_current_aof(w)?;
     }
     Ok(())
 }
@@ -811,8 +837,11 @@ fn declares_writes(script: &ScriptState) -> bool {
 /// server a replica may finish, because it was admitted as a whole.
 #[inline(always)]
 fn is_read_only(w: &Worker) -> bool {
-    let has_changed_role = || w.command.transaction.as_ref().is_some_and(|t| t.has_changed_role);
-    w.source == Source::Clients && w.engine.is_read_only() && !has_changed_role()
+    w.source == Source::Clients && w.engine.is_read_only() && !has_changed_role(w)
+}
+
+fn has_changed_role(w: &Worker) -> bool {
+    w.command.transaction.as_ref().is_some_and(|t| t.has_changed_role)
 }
 
 fn has_enough_replicas(w: &Worker) -> Checked {

@@ -127,12 +127,11 @@ impl Engine {
     #[cold]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> Option<Wait> {
         let timeout_ms = self.client_pause_left_ms();
-        // Messages need no file, and Sentinel replaces a primary that does not answer its PUBLISH. If the file cannot be
-        // written, a script runs, so that its first write gets the error.
         let awaits_only_aof = timeout_ms.is_none() && self.write_stops.awaits_only_aof();
-        let needs_no_aof =
-            |e: &CommandEntry| e.is(Flags::PUBLISHES) || (runs_script(e) && self.aof_error().is_some());
-        let writes = |e: &CommandEntry| e.may_replicate() && !(awaits_only_aof && needs_no_aof(e));
+        let writes = |e: &CommandEntry| match awaits_only_aof {
+            true => self.needs_aof(e),
+            false => e.may_replicate(),
+        };
         let runs_writes =
             || entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e)));
         if timeout_ms.is_none() && !self.write_stops.pauses_all_slots() {
@@ -147,5 +146,15 @@ impl Engine {
         };
         let reason = WaitReason::Pause;
         is_paused.then_some(Wait { reason, timeout_ms })
+    }
+
+    /// Returns `true` if the command must wait while the AOF is from before a full sync.
+    ///
+    /// Messages need no file, and Sentinel replaces a primary that does not answer its PUBLISH. If the file cannot be
+    /// written, a script runs, so that its first write gets the error.
+    #[cold]
+    pub(crate) fn needs_aof(&self, entry: &CommandEntry) -> bool {
+        let is_exempt = entry.is(Flags::PUBLISHES) || (runs_script(entry) && self.aof_error().is_some());
+        entry.may_replicate() && !is_exempt
     }
 }

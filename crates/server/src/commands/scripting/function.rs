@@ -13,7 +13,7 @@ use holdfast_engine::scripting::libraries::{Library, LibrarySet};
 use holdfast_engine::scripting::run;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
-use holdfast_engine::{READONLY, RESTORE_MARKER, execute};
+use holdfast_engine::{READONLY, RESTORE_MARKER, admission, execute};
 use holdfast_scripting::library_header;
 use holdfast_storage::glob;
 use holdfast_storage::keyspace::StripeSet;
@@ -371,6 +371,7 @@ pub(super) fn change_libraries(
         if w.source == Source::Clients && engine.role.is_replica() && engine.is_read_only() {
             return Err(ServerError::new(READONLY));
         }
+        admission::ensure_current_aof(w).map_err(ServerError::new)?;
         edit(&mut change.set)?;
         change.commit(&engine, || execute::log_call(w, db, args));
         execute::undo::on_undo(w, move |w| {
