@@ -9,7 +9,8 @@ loop do
   begin
     puts "wrote #{redis.incr("counter")}"
     puts "read #{redis.get("counter")}"
-  rescue Redis::BaseError => error
+  # redis-rb does not wrap the ECONNRESET of a connection attempt to a server that is being killed.
+  rescue Redis::BaseError, Errno::ECONNRESET => error
     puts "error #{error.inspect}"
   end
   sleep 0.01
