@@ -214,7 +214,7 @@ fn a_write_that_waits_for_its_locks_during_the_promotion_waits_for_the_rewrite()
     for writer in &mut writers {
         // On a busy machine, the refusal of a script from before the promotion can arrive late.
         if let Some(reply) = writer.receive_within(Duration::from_millis(100))? {
-            assert!(format!("{reply}").contains("READONLY"), "{reply}");
+            assert!(format!("{reply:?}").contains("READONLY"), "{reply:?}");
         }
     }
     assert_eq!(client.command("EXISTS a")?, Reply::Integer(0));
