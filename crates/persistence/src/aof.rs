@@ -319,11 +319,28 @@ impl Aof {
         self.len.store(0, Ordering::Relaxed);
     }
 
-    /// Writes and syncs the pending log, then stops the writer thread. Returns an error if the write or sync fails.
-    pub fn stop(&self, persistence: &Persistence) -> Result<(), String> {
-        let Some(running) = self.running.lock().take() else {
+    /// Writes and syncs the pending log before the process exits with its workers still running. Later writes are never
+    /// answered, because their replies keep waiting for the file.
+    ///
+    /// # Errors
+    /// Returns an error if the write or sync fails.
+    pub fn close_before_exit(&self) -> Result<(), String> {
+        self.stop_writer().unwrap_or(Ok(()))
+    }
+
+    /// Writes and syncs the pending log, then turns the AOF off, which releases all replies that wait for it. Returns an
+    /// error if the write or sync fails.
+    fn stop(&self, persistence: &Persistence) -> Result<(), String> {
+        let Some(result) = self.stop_writer() else {
             return Ok(());
         };
+        self.ended(persistence);
+        result
+    }
+
+    /// Stops the writer thread, and returns the result of its last write and sync. Returns `None` if there is no writer.
+    fn stop_writer(&self) -> Option<Result<(), String>> {
+        let running = self.running.lock().take()?;
         self.refuse_rotation(TURNED_OFF);
         let (reply, result) = channel();
         let asked = running.messages.send(Message::End(reply));
@@ -337,8 +354,7 @@ impl Aof {
         if let Some(dir) = Arc::into_inner(running.dir).filter(|_| unfinished) {
             dir.into_inner().give_up();
         }
-        self.ended(persistence);
-        result
+        Some(result)
     }
 
     /// Wakes the writer thread to check for work.

@@ -196,7 +196,7 @@ pub fn sync_log(server: &Arc<Server>) {
     let (done, synced) = std::sync::mpsc::channel();
     let ends = Arc::clone(server);
     let thread = holdfast_base_threads::jobs::spawn("last-sync", move || {
-        let _receiver_gone = done.send(ends.persistence.aof.stop(&ends.persistence));
+        let _receiver_gone = done.send(ends.persistence.aof.close_before_exit());
     });
     match thread.map(|()| synced.recv_timeout(FINAL_SYNC_TIMEOUT)) {
         Ok(Ok(Ok(()))) => {}

@@ -78,6 +78,39 @@ fn panic_with_unlogged_change_stops_the_server_needs_debug() -> Result<()> {
     Ok(())
 }
 
+/// The other workers run until the process has ended, which is after the AOF's last write.
+#[test]
+fn a_fatal_panic_loses_no_answered_write_of_other_clients_needs_debug() -> Result<()> {
+    for policy in ["always", "everysec"].repeat(3) {
+        let folder = tempfile::tempdir()?;
+        let options = Options::new()
+            .dir(folder.path())
+            .directive("appendonly", "yes")
+            .directive("appendfsync", policy);
+        let server = Server::start(Role::Subject, &options)?;
+        let mut writers = Vec::new();
+        for _ in 0..8 {
+            let mut client = connect(&server)?;
+            let replies = std::iter::from_fn(move || client.command("INCR n").ok()?.integer());
+            writers.push(std::thread::spawn(|| replies.last()));
+        }
+        let mut client = connect(&server)?;
+        wait_until("the clients write", || {
+            Ok(client.command("INCR n")?.integer() > Some(100))
+        })?;
+        client.send(&["DEBUG", "PANIC", "CRON"])?;
+        server.wait_for_end()?;
+        let answered = writers
+            .into_iter()
+            .filter_map(|writer| writer.join().expect("no panic"))
+            .max();
+        let server = Server::start(Role::Subject, &options)?;
+        let kept = connect(&server)?.command("INCRBY n 0")?.integer();
+        assert!(kept >= answered, "{policy}: {kept:?} of {answered:?}");
+    }
+    Ok(())
+}
+
 #[test]
 fn panic_with_unlogged_deletion_by_a_server_command_stops_the_server_needs_debug() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new())?;
