@@ -98,7 +98,7 @@ const TURNED_OFF: &str = "the append only file has just been turned off";
 #[derive(Debug)]
 pub struct Aof {
     state: AtomicU8,
-    /// Signals a change of `state`. The mutex orders the signal after a waiting thread's check.
+    /// Signals a change of `state`. The state cannot change while the mutex is held.
     state_changed: (Mutex<()>, Condvar),
     running: Mutex<Option<WriterHandle>>,
     rotation: Mutex<Option<Rotation>>,
@@ -368,6 +368,7 @@ impl Aof {
     /// Configures the reply gate for the current `appendfsync` and AOF state, and wakes the writer thread. Call this
     /// after either one changes.
     pub fn apply_policy(&self, persistence: &Persistence) {
+        let unchanged_state = self.state_changed.0.lock();
         if self.state() == AofState::On {
             persistence
                 .engine
@@ -381,6 +382,7 @@ impl Aof {
         } else {
             persistence.engine.gate.turn_off(gate::GateSource::AppendOnlyFile);
         }
+        drop(unchanged_state);
         self.wake();
     }
 
