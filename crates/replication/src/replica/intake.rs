@@ -150,6 +150,10 @@ impl<'l> Intake<'l> {
     pub fn acknowledge(&mut self, applied: u64, is_wanted: bool) {
         let replication = self.replication;
         let stored = replication.offset_to_acknowledge();
+        // A shutdown closes the AOF while this thread runs, and `stored` then includes what the file lacks.
+        if replication.engine.shutdown.is_cancelled() {
+            return;
+        }
         let applied = applied.min(stored);
         if replication.lacks_valid_data() || (!is_wanted && (applied, stored) == self.acked) {
             return;
