@@ -269,7 +269,8 @@ pub(super) fn restart(
         };
         // A node refuses to shut down while it writes its first append-only file.
         let is_refused = status.is_none() && run.events.steps.contains(&"toggle-aof");
-        if !is_refused {
+        let is_forced = status.is_some() && has_abandoned_wasteful_request(run, node);
+        if !is_refused && !is_forced {
             shared.suspect(Check::Ending, symptom, format!("node {node}: {status:?}"), &[]);
         }
         run.hit(node, Some(Ending::Crash));
@@ -281,6 +282,19 @@ pub(super) fn restart(
         run.end_faults();
     }
     Ok(true)
+}
+
+/// Returns `true` if the node's last shutdown gave up on one of the slow requests of the workload `wasteful`, and claims to
+/// have lost nothing (`docs/guide/configuration.md`). Fifty of them on one key can take longer than a shutdown waits.
+fn has_abandoned_wasteful_request(run: &Run<'_>, node: usize) -> bool {
+    let log = std::fs::read(run.output.join(format!("node{node}.log"))).unwrap_or_default();
+    let log = String::from_utf8_lossy(&log);
+    let shutdown = log.rsplit("Received SIGTERM").next().unwrap_or_default();
+    run.shared.has("wasteful")
+        && shutdown.contains("Nothing that was acknowledged is lost")
+        && ["srandmember", "hrandfield", "zrandmember"]
+            .iter()
+            .any(|name| shutdown.contains(&format!("Exiting without waiting any longer for '{name}'")))
 }
 
 fn set_everywhere(run: &mut Run<'_>, name: &str, value: &str) -> Result<bool> {
