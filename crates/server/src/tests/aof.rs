@@ -120,12 +120,7 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         self.fixture.server.persistence.snapshots.cancel();
-        let _disk_may_fail = self
-            .fixture
-            .server
-            .persistence
-            .aof
-            .stop(&self.fixture.server.persistence);
+        let _disk_may_fail = self.fixture.server.persistence.aof.close_before_exit();
     }
 }
 
