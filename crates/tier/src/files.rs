@@ -64,7 +64,8 @@ pub trait SegmentFiles: Debug + Send + Sync {
     /// # Errors
     /// Returns the error of the file system, as do the other methods.
     fn create(&self, id: u64) -> io::Result<Box<dyn SegmentFile>>;
-    /// Opens an existing file for reading, even if it was set aside. Fails if it has fewer than `min_bytes`.
+    /// Opens an existing file for reading, even if it was set aside, and makes it durable, because it may be a fresh
+    /// copy. Fails if it has fewer than `min_bytes`.
     fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>>;
     /// Returns all files, except those that were set aside.
     fn list(&self) -> io::Result<Vec<StoredSegment>>;
@@ -123,6 +124,7 @@ impl Directory {
         } else if directory.need()? == AofNeed::No && segments.iter().all(|file| file.need == AofNeed::No) {
             segments.iter().try_for_each(|file| directory.remove(file.id))?;
         }
+        directory.sync_names()?; // the directory may be a fresh copy
         let set_aside = directory.path.join(SET_ASIDE_FOLDER);
         if set_aside.exists() {
             tracing::warn!(
@@ -132,6 +134,14 @@ impl Directory {
             );
         }
         Ok(directory)
+    }
+
+    /// Makes the names of the directory and of its files durable.
+    fn sync_names(&self) -> io::Result<()> {
+        File::open(&self.path)?.sync_all()?;
+        // This process may have created the directory. Otherwise the parent may be closed to it, or read-only.
+        let _best_effort = self.path.parent().map(|parent| File::open(parent)?.sync_all());
+        Ok(())
     }
 
     /// Returns the current path of a segment.
@@ -198,6 +208,7 @@ impl SegmentFiles for Directory {
         if bytes < min_bytes {
             return Err(io::Error::other(format!("it has {bytes} of {min_bytes} bytes")));
         }
+        file.sync_data()?;
         Ok(DirectFile::boxed(file))
     }
 
@@ -268,10 +279,7 @@ impl SegmentFiles for Directory {
             marker.write_all_at(MARKER_TEXT.as_bytes(), 0)?;
         }
         marker.sync_all()?;
-        File::open(&self.path)?.sync_all()?;
-        // This process may have created the directory. Otherwise the parent may be closed to it, or read-only.
-        let _best_effort = self.path.parent().map(|parent| File::open(parent)?.sync_all());
-        Ok(())
+        self.sync_names()
     }
 
     fn remove(&self, id: u64) -> io::Result<()> {

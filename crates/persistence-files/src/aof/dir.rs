@@ -206,9 +206,14 @@ impl AofDir {
         self.fs.sync_dir(&self.parent).map_err(at(&self.parent))
     }
 
-    /// Makes the manifest durable. A process that was killed may have replaced it without that.
+    /// Makes the manifest and all its files durable. They may come from a process that was killed, or from a copy that
+    /// an operator has just made. The AOF must not be empty.
     pub fn sync(&self) -> Result<(), AofDirError> {
-        self.fs.sync_dir(&self.dir).map_err(at(&self.dir))
+        for path in self.parts().map(|(path, _)| path).chain([self.manifest_path()]) {
+            self.fs.sync(&path).map_err(at(&path))?;
+        }
+        self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
+        self.fs.sync_dir(&self.parent).map_err(at(&self.parent))
     }
 
     /// Creates the directory if it does not exist.
@@ -303,14 +308,9 @@ impl AofDir {
     /// Starts a new incremental file, which will be loaded on restart. If the last file is empty, it is reused instead,
     /// so that frequent restarts do not pile up files. On error, the manifest is unchanged.
     pub fn begin_increment(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
-        if !self.begun
-            && !self.unsaved
-            && let Some((path, _)) = self.parts().last()
-        {
-            // Sync the last file before adding a new one. If the previous process was killed, the file may have
-            // unsynced data, which a power failure could truncate. The loader rejects a truncated file unless it is the
-            // last one.
-            self.fs.sync(&path).map_err(at(&path))?;
+        if !self.begun && !self.unsaved && !self.is_empty() {
+            // New writes are only as durable as the files that they build on.
+            self.sync()?;
         }
         if let Some(path) = self.last_path()
             && !self.unsaved
