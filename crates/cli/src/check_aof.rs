@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
 use holdfast_persistence_files::aof::{
-    AofError, AofItem, AofReader, IncrementTail, Manifest, PartKind, ending,
+    AofError, AofItem, AofReader, IncrementTail, Manifest, PartKind, check_not_emptied, ending,
 };
 use holdfast_persistence_files::encryption::{DecryptError, EncryptedFs};
 use holdfast_persistence_files::fs::Fs;
@@ -143,6 +143,7 @@ impl Check<'_> {
     fn part(&mut self, path: &Path, later: &[PathBuf]) -> Result<bool, String> {
         let name = path.display();
         let on_disk = self.fs.len(path).map_err(at(path))?;
+        check_not_emptied(self.fs, path).map_err(|error| error.to_string())?;
         if on_disk == 0 {
             say!(self, "AOF {name} is empty");
             return Ok(true);

@@ -11,7 +11,7 @@ mod manifest;
 mod read;
 
 pub use commands::{Commands, write_commands};
-pub use dir::{AofDir, AofDirError, Unnamed};
+pub use dir::{AofDir, AofDirError, Unnamed, check_not_emptied};
 pub use increment::{Increment, IncrementTail, ending};
 pub use manifest::{AofPart, Manifest, ManifestError, PartKind};
 pub use read::{AofError, AofItem, AofReader, Note, PositionMark};

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::datasets::every_encoding;
@@ -348,5 +349,30 @@ fn a_log_with_faults() -> Result<()> {
         }
     }
     ensure!(wrong.is_empty(), "{wrong}");
+    Ok(())
+}
+
+/// Redis starts without the keys of the base.
+#[test]
+fn an_emptied_base_is_refused() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let aof = dir.path().join("appendonlydir");
+    std::fs::create_dir(&aof)?;
+    for (name, bytes) in log_dir() {
+        std::fs::write(aof.join(name), bytes)?;
+    }
+    std::fs::write(aof.join(BASE), "")?;
+    let outcome = start(
+        Role::Subject,
+        dir.path(),
+        &Options::new().directive("appendonly", "yes"),
+    )?;
+    let log = outcome.err().context("the server has started")?;
+    ensure!(log.contains(&format!("{BASE} is empty")), "{log}");
+    let check = Command::new(Binary::find(Role::Subject)?.path())
+        .arg("check-aof")
+        .arg(&aof)
+        .output()?;
+    ensure!(!check.status.success(), "{check:?}");
     Ok(())
 }

@@ -66,6 +66,11 @@ pub enum AofDirError {
         "the append only file's manifest names {0}, which does not exist; restore it, or remove its line if losing its data is acceptable"
     )]
     Missing(PathBuf),
+    /// A base file that should be a snapshot has no bytes.
+    #[error(
+        "the append only file's base {0} is empty, so it has lost its data; restore it, or remove its line from the manifest if losing its data is acceptable"
+    )]
+    EmptyBase(PathBuf),
     /// An operation on a file failed.
     #[error("{path}: {error}")]
     Io {
@@ -81,6 +86,18 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> AofDirError + '_ {
         path: path.to_owned(),
         error,
     }
+}
+
+/// Checks that a file of the AOF has not been emptied, as an incomplete copy may be. Only a snapshot shows that, because
+/// it has a header even without keys.
+///
+/// # Errors
+/// Returns [`AofDirError::EmptyBase`], or the error of the file system.
+pub fn check_not_emptied(fs: &dyn Fs, path: &Path) -> Result<(), AofDirError> {
+    if path.to_string_lossy().ends_with(".base.rdb") && fs.len(path).map_err(at(path))? == 0 {
+        return Err(AofDirError::EmptyBase(path.to_owned()));
+    }
+    Ok(())
 }
 
 impl AofDir {

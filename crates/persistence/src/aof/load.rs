@@ -13,7 +13,7 @@ use holdfast_engine::apply::{Applier, ApplyError, Source};
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_persistence_files::aof::{
-    AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending,
+    AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, check_not_emptied, ending,
 };
 use holdfast_rdb::file::{MAGIC_BYTES, is_snapshot};
 use holdfast_replication_log::{LogPosition, ReplId};
@@ -230,6 +230,7 @@ pub fn load_parts(
     let parts: Vec<(PathBuf, PartKind)> = dir.parts().collect();
     let mut total = 0;
     for (path, _) in &parts {
+        check_not_emptied(&*fs, path).map_err(OpenError::Dir)?;
         total += fs.len(path).map_err(|e| io_error(path, e))?;
     }
     let shown = persistence
