@@ -11,7 +11,7 @@ use holdfast_tests::ask::persistence;
 use holdfast_tests::client::Client;
 use holdfast_tests::power::Disk;
 use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::server::{Options, Role, Server, copy_folder};
 use holdfast_tests::wait::wait_until;
 
 /// With `appendfsync everysec`, any write older than this must survive a power failure. The value is one second for the
@@ -151,5 +151,50 @@ fn without_an_append_only_file_the_last_snapshot_survives() -> Result<()> {
         };
         ensure!(found == 7, "{failure:?}: {found}");
     }
+    Ok(())
+}
+
+/// An operator copies files into place without syncing them, and the power fails soon after the server has started.
+#[test]
+#[ignore = "needs root"]
+fn restored_files_survive_lost_power() -> Result<()> {
+    let tiered = logged("always")
+        .directive("tier-dir", "tier")
+        .directive("tier-durable", "yes")
+        .directive("cool-after-every-command", "yes");
+    let encrypted = logged("always").directive("encryption-key-file", "keys");
+    let cases = [
+        ("snapshot", Options::new()),
+        ("AOF", logged("always")),
+        ("tier", tiered),
+        ("key file", encrypted),
+    ];
+    let failures: Vec<_> = cases
+        .iter()
+        .filter_map(|(name, options)| restore_and_lose_power(options).context(*name).err())
+        .collect();
+    ensure!(failures.is_empty(), "{failures:?}");
+    Ok(())
+}
+
+fn restore_and_lose_power(options: &Options) -> Result<()> {
+    let (backup, value) = (tempfile::tempdir()?, "v".repeat(5000));
+    std::fs::write(backup.path().join("keys"), format!("first {}\n", "ab".repeat(32)))?;
+    let server = Server::start(Role::Subject, &options.clone().dir(backup.path()))?;
+    let mut client = server.connect()?;
+    client.text(&["SET", "old", &value])?;
+    client.text(&["SAVE"])?;
+    client.text(&["BGREWRITEAOF"])?;
+    wait_until("the rewrite ends", || {
+        Ok(persistence(&mut client, "aof_rewrite_in_progress")? == "0")
+    })?;
+    server.kill()?;
+
+    let disk = Disk::new(64)?;
+    copy_folder(backup.path(), &disk.path())?;
+    let server = Server::start(Role::Subject, &options.clone().dir(&disk.path()))?;
+    let files = disk.lose_power(server)?;
+    let server = Server::start(Role::Subject, &options.clone().dir(files.path()))?;
+    ensure!(server.connect()?.text(&["GET", "old"])? == value);
     Ok(())
 }
