@@ -9,7 +9,7 @@ use std::path::Path;
 use holdfast_config::Config;
 use holdfast_persistence_files::encryption::{KeyFileError, KeyRing};
 
-use crate::Persistence;
+use crate::{Persistence, existing_files};
 
 /// Reads `encryption-key-file`, at startup and whenever the directive is set. Returns `None` if no key file is
 /// configured.
@@ -25,6 +25,8 @@ pub fn read_keys(persistence: &Persistence, config: &Config) -> Result<Option<Ke
         None => KeyRing::load(&path)?,
     };
     warn_of_permissions(&path);
+    // A new key must reach the disk before the data that it encrypts.
+    existing_files::sync(&path);
     Ok(Some(keys))
 }
 

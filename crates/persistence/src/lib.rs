@@ -9,6 +9,7 @@ pub mod aof;
 pub mod aof_backup;
 pub mod directory_lock;
 pub mod encryption;
+pub mod existing_files;
 pub mod history;
 pub mod images;
 pub mod leftovers;

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use holdfast_engine::definitions::DefinitionLoad;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::worker::Worker;
-use holdfast_persistence_files::fs::directory_of;
 use holdfast_persistence_files::rdb::RdbOpenError;
 use holdfast_rdb::file::FileError;
 use holdfast_replication_log::ReplId;
@@ -212,8 +211,6 @@ pub fn load(
     };
     // Trailing bytes are ignored, but they must be read so that an encrypted file is authenticated to its last byte.
     std::io::copy(&mut file, &mut std::io::sink())?;
-    // The file may be a fresh copy. It may also be on a read-only file system, which cannot be synced.
-    let _best_effort = fs.sync(&path).and_then(|()| fs.sync_dir(directory_of(&path)));
     install_definitions(persistence, &mut loaded, existing)?;
     persistence.loading.note(&loaded);
     tracing::info!(

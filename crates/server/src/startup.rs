@@ -123,6 +123,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
         server.cluster.get_or_init(|| cluster);
         transport = Some(Box::new(links));
     }
+    holdfast_persistence::existing_files::sync_at_startup(&server.persistence);
     if let Some(path) = &pidfile
         && let Err(error) = std::fs::write(path, format!("{}\n", std::process::id()))
     {

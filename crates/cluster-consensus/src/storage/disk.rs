@@ -157,8 +157,6 @@ impl DiskStore {
                 write.open_table(LOG).map_err(failed)?;
                 write.open_table(KEPT).map_err(failed)?;
                 write.commit().map_err(failed)?;
-                // The commit syncs the file, but not its name. The directory may be closed to this process.
-                let _best_effort = self.path.parent().map(|dir| std::fs::File::open(dir)?.sync_all());
                 database
             }
         };

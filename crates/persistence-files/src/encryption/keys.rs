@@ -168,12 +168,9 @@ impl KeyRing {
 fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     // Allocate the full size up front, because reallocation would leave copies of the keys in memory.
     let mut text = Zeroizing::new(String::with_capacity(MAX_FILE_BYTES as usize + 1));
-    let file = File::open(path)?;
-    // A new key must reach the disk before the data that it encrypts. Pipes and some mounts of secrets cannot be synced.
-    let _best_effort = file
-        .sync_all()
-        .and_then(|()| File::open(crate::fs::directory_of(path))?.sync_all());
-    let read = file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)?;
+    let read = File::open(path)?
+        .take(MAX_FILE_BYTES + 1)
+        .read_to_string(&mut text)?;
     if read as u64 > MAX_FILE_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
