@@ -13,7 +13,8 @@ use holdfast_engine::apply::{Applier, ApplyError, Source};
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_persistence_files::aof::{
-    AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, check_not_emptied, ending,
+    AofDir, AofDirError, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, check_not_emptied,
+    ending,
 };
 use holdfast_rdb::file::{MAGIC_BYTES, is_snapshot};
 use holdfast_replication_log::{LogPosition, ReplId};
@@ -82,6 +83,11 @@ pub enum StartError {
          If you no longer need that file, for example because a snapshot is newer, delete the files in tier-dir"
     )]
     OrphanedTier(&'static str),
+    /// The AOF's files could not be made durable.
+    #[error(
+        "the append only file cannot be synced: {0}. Repair the disk. If the file was just copied, copy it again"
+    )]
+    Sync(AofDirError),
     /// The server is shutting down.
     #[error("the load was cancelled")]
     Cancelled,
@@ -142,6 +148,8 @@ pub fn create_aof(persistence: &Arc<Persistence>, dir: AofDir) -> Result<(), Sta
 /// # Errors
 /// See [`StartError`].
 pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, StartError> {
+    // The load removes files that this AOF does not need. A failure is final, because the kernel reports it only once.
+    dir.sync().map_err(StartError::Sync)?;
     let end = load_parts(persistence, dir, None)?;
     if let (None, Some((_, offset))) = (end.place, end.position)
         && persistence.engine.routing.get().is_some()
@@ -226,11 +234,13 @@ pub fn load_parts(
 ) -> Result<AofEnd, StartError> {
     let began = Instant::now();
     let fs = Arc::clone(dir.fs());
-    truncate_tail(persistence, dir)?;
     let parts: Vec<(PathBuf, PartKind)> = dir.parts().collect();
-    let mut total = 0;
     for (path, _) in &parts {
         check_not_emptied(&*fs, path).map_err(OpenError::Dir)?;
+    }
+    truncate_tail(persistence, dir)?;
+    let mut total = 0;
+    for (path, _) in &parts {
         total += fs.len(path).map_err(|e| io_error(path, e))?;
     }
     let shown = persistence
@@ -274,11 +284,8 @@ pub fn load_parts(
             Err(error) => return Err(not_last(error)),
         }
         // Only the first part can refer to segments. The others may need the space.
-        if i == 0 && has_leftovers {
-            dir.sync().map_err(OpenError::Dir)?;
-            if !tier.remove_leftovers() {
-                return Err(StartError::OrphanedTier("the one in dir is another"));
-            }
+        if i == 0 && has_leftovers && !tier.remove_leftovers() {
+            return Err(StartError::OrphanedTier("the one in dir is another"));
         }
         loader.before += fs.len(path).map_err(|e| io_error(path, e))?;
     }

@@ -346,7 +346,7 @@ fn files_without_a_base_are_removed_at_next_start() {
 #[test]
 fn error_preserves_files_and_retry_succeeds() {
     for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {
-        for at in 0..12 {
+        for at in 0..20 {
             let fs = disk();
             campaign(Arc::new(fs.clone()), &mut 0).unwrap();
             let failing = FailingFs::new(fs.clone(), at, fault);
