@@ -34,6 +34,7 @@ macro_rules! scenarios {
 scenarios!(planted, is_caught: agreement, atomicity, ending, eviction, loss, memory, replies, restart, rights);
 scenarios!(kept, finds_nothing_new:
     backup_of_a_cache,
+    blackout_after_copied_files,
     broken_network,
     killed_primaries,
     kills_during_migrations,
