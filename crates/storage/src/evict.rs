@@ -214,6 +214,7 @@ impl Evictor {
             let is_still_due = |entry: &Entry| {
                 (entry.has_expiry() || !rules.policy.volatile_only())
                     && !entry.is_protected()
+                    && !rules.spares(entry)
                     && rules.score(entry).is_none_or(|now| now >= score)
                     && !keyspace.hidden.has(entry.key())
             };
@@ -263,7 +264,7 @@ impl Evictor {
                 buckets += count.min(d.table.bucket_count());
                 for &pos in &self.positions {
                     let entry = d.table.get_mut_unmeasured(pos);
-                    if !(keyspace.hidden.has(entry.key()) || (rules.spares_disk && entry.is_on_disk())) {
+                    if !(keyspace.hidden.has(entry.key()) || rules.spares(entry)) {
                         entry.set_usage(entry.usage().aged());
                         let score = rules.score(entry).unwrap_or_else(|| rng.random());
                         self.candidates.push((score, Victim { stripe, db, pos }));
@@ -284,6 +285,11 @@ impl Evictor {
 }
 
 impl EvictionRules {
+    /// See [`Self::spares_disk`].
+    fn spares(self, entry: &Entry) -> bool {
+        self.spares_disk && entry.is_on_disk()
+    }
+
     /// Returns how much a key deserves to be evicted, or `None` if the policy chooses randomly. A key's score does not
     /// fall unless the key is used.
     #[inline(always)]

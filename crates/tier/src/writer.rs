@@ -271,7 +271,8 @@ impl Disk {
         Some(SegmentScan::new(&listed.segment, &listed.group))
     }
 
-    /// Returns `true` if the disk is full, and has too little garbage to make room.
+    /// Returns `true` if the disk is full, and has too little garbage to make room. More garbage does not help while the
+    /// disk waits for a new base, because nothing is cleaned until then.
     pub(crate) fn needs_garbage(&self) -> bool {
         let live_bytes = || {
             self.segments
@@ -281,7 +282,7 @@ impl Disk {
                 .sum()
         };
         let is_full = *self.status.lock() == DiskStatus::Full;
-        is_full && !has_enough_garbage(live_bytes(), self.cleanable_bytes())
+        is_full && !self.waits_for_new_base() && !has_enough_garbage(live_bytes(), self.cleanable_bytes())
     }
 
     /// Returns `true` if the disk is full, and removing or cleaning a segment will make room.
