@@ -19,8 +19,8 @@ use crate::{Cluster, history, slots};
 
 const OWNER_CHANGED: PlaneError = PlaneError::TryAgain("the owner of the slot has just changed");
 
-/// Makes the primary `to` the owner of `slot`, and clears the slot's MIGRATING and IMPORTING states. The caller must
-/// hold no locks. The result is an error if the present owner has keys in the slot, or does not answer.
+/// Makes the primary `to` the owner of `slot`, as [`ClusterEntry::MoveSlots`] describes. The caller must hold no locks.
+/// The result is an error if the present owner has keys in the slot, or does not answer.
 pub fn assign(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()> {
     let view = cluster.view();
     match owner(&view, slot).filter(|owner| *owner != to) {
@@ -28,21 +28,6 @@ pub fn assign(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()> {
         Some(owner) => Box::pin(ask_owner(Arc::clone(cluster), owner, slot, to)),
         None => Box::pin(assign_without_loss(Arc::clone(cluster), slot, to)),
     }
-}
-
-/// Clears this node's IMPORTING state of a slot in which it has keys. The state is set again if the slot's migration ends
-/// and another node owns it.
-pub fn suspend_import(cluster: &Arc<Cluster>, slot: u16) -> Pending<()> {
-    let cluster = Arc::clone(cluster);
-    Box::pin(async move {
-        let importer = None;
-        let result = cluster
-            .plane()
-            .propose(ClusterEntry::MarkImporting { slot, importer })
-            .await;
-        cluster.doubtful.slots.lock().insert(slot);
-        result.map(drop)
-    })
 }
 
 /// Returns the first database from `first_db` on that has keys in `slot`. The caller must hold no locks.

@@ -117,8 +117,8 @@ pub enum ClusterEntry {
         /// `slots`. `None` skips the check.
         node: Option<NodeId>,
     },
-    /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING and IMPORTING marks
-    /// (CLUSTER SETSLOT NODE).
+    /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING marks (CLUSTER SETSLOT
+    /// NODE). As in Redis, only the new owner stops importing. Another importer may still have keys of the slot.
     MoveSlots {
         /// The primary that receives the slots.
         to: NodeId,

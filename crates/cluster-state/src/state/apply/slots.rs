@@ -89,8 +89,16 @@ impl ClusterState {
         }
         let node_group = self.primary_node_group(to)?.id;
         self.ensure_not_migrating(slots)?;
+        let other_importers: Vec<_> = slots
+            .iter()
+            .filter_map(|slot| Some((slot, self.open_slots.get(&slot)?.importing?)))
+            .filter(|(_, importer)| *importer != node_group)
+            .collect();
         let mut changes = Vec::new();
         self.give(slots, Some(node_group), &mut changes);
+        for (slot, importer) in other_importers {
+            changes.extend(self.mark(slot, |mark| mark.importing = Some(importer)));
+        }
         Ok(changes)
     }
 

@@ -125,9 +125,10 @@ fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> Outcome {
     if marks.importing.is_some() && marks.importing == mine {
         // `redis-cli --cluster fix` sees only database 0. No client could reach the other keys after it closes the slot.
         if let Some(db) = slot_owner::database_with_keys(ask.cluster, slot, 1) {
-            // That tool also sends this command before it gives a migrating slot to its target.
+            // That tool also sends this command before it gives a migrating slot to its target, which ends the import.
+            // Until then the mark must stay, because nothing else shows that this node has keys.
             if marks.migrating_to == mine {
-                return Ok(ok_after(slot_owner::suspend_import(ask.cluster, slot)));
+                return Ok(ok(ask));
             }
             return Err(error(format_args!(
                 "Can't stop importing hashslot {slot} while I still hold keys for it in database {db}: SELECT it, and \
