@@ -101,11 +101,13 @@ pub(in crate::swarm) fn close_open_slots(run: &mut Run<'_>) -> Result<()> {
 /// Returns each slot that a primary migrates or imports, with that node and, if it migrates the slot, the target.
 fn open_slots(run: &Run<'_>) -> Result<Vec<(u16, usize, Option<usize>)>> {
     let mut open = Vec::new();
-    for node in run.layout.shards.iter().map(|shard| shard.primary) {
+    // A primary that has just lost its last slot counts as a spare, but may still have keys of that slot.
+    let primaries = run.layout.shards.iter().map(|shard| shard.primary);
+    for node in primaries.chain(run.layout.spares.iter().copied()) {
         let view = run.text(node, "CLUSTER NODES")?;
         let own = view
             .lines()
-            .find(|line| line.contains("myself"))
+            .find(|line| line.contains("myself,master"))
             .unwrap_or_default();
         for mark in own
             .split(' ')
