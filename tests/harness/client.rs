@@ -72,6 +72,22 @@ impl Client {
         Ok(self.stream.set_read_timeout(Some(self.timeout))?)
     }
 
+    /// Continues the TLS handshake, if there is one. Returns `false` if the server is silent for `wait` before it ends.
+    ///
+    /// # Errors
+    /// Fails on a broken connection or a failed handshake.
+    pub fn handshake_within(&mut self, wait: Duration) -> Result<bool> {
+        let Some(tls) = self.tls.as_mut().filter(|tls| tls.is_handshaking()) else {
+            return Ok(true);
+        };
+        self.stream.set_read_timeout(Some(wait))?;
+        match tls.complete_io(&mut self.stream) {
+            Ok(_) => Ok(!tls.is_handshaking()),
+            Err(error) if is_temporary(&error) => Ok(false),
+            Err(error) => Err(error).with_context(|| format!("TLS handshake with {}", self.address)),
+        }
+    }
+
     /// Returns the server's address.
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -281,17 +297,18 @@ impl Client {
         self.buffer.truncate(old + *outcome.as_ref().unwrap_or(&0));
         match outcome {
             Ok(count) => Ok(Some(count)),
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
-                ) =>
-            {
-                Ok(None)
-            }
+            Err(error) if is_temporary(&error) => Ok(None),
             Err(error) => Err(error).with_context(|| format!("reading from {}", self.address)),
         }
     }
+}
+
+/// Returns `true` if a read has only timed out or been interrupted.
+fn is_temporary(error: &std::io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
+    )
 }
 
 /// Returns `false` if `pending` starts with a bulk string that has not fully arrived. The caller can then skip

@@ -451,6 +451,7 @@ impl<'s> Session<'s> {
         let shared = self.shared;
         let mut connection = shared.connect(node)?;
         connection.is_impatient = self.is_impatient;
+        connection.finish_handshake()?;
         let is_limited = shared.has("limited-user") && !self.is_admin;
         let lines = [
             (is_limited, format!("AUTH {LIMITED_USER} {LIMITED_USER}")),
@@ -484,6 +485,17 @@ impl<'s> Session<'s> {
 }
 
 impl Connection<'_> {
+    /// Waits for the TLS handshake as long as for a reply. A frozen node accepts connections, but does not answer.
+    fn finish_handshake(&mut self) -> Option<()> {
+        let attempt = |client: &mut Client| Ok(client.handshake_within(REPLY_POLL_INTERVAL)?.then_some(()));
+        match self.poll(|_| false, attempt) {
+            Ok(Some(())) => return Some(()),
+            Ok(None) => self.report_silence("the TLS handshake"),
+            Err(error) => self.report_close(&error),
+        }
+        None
+    }
+
     /// Sends commands at once, and returns their replies. Returns `None` if the connection is no longer usable.
     pub fn exchange(&mut self, commands: &[Words]) -> Option<Vec<Reply>> {
         self.send(commands)?;
@@ -520,13 +532,7 @@ impl Connection<'_> {
                     continue;
                 }
                 Ok(Some(reply)) => return Some(reply),
-                Ok(None) if self.shared.has_fault.load(Relaxed) => {}
-                Ok(None) => self.shared.suspect(
-                    Check::Ending,
-                    "a request gets no reply",
-                    format!("node {}: {}", self.node, join_short(words)),
-                    &[],
-                ),
+                Ok(None) => self.report_silence(&join_short(words)),
                 Err(error) => self.report_close(&error),
             }
             return None;
@@ -549,10 +555,19 @@ impl Connection<'_> {
     /// Waits for a reply or a push message. Returns `None` if it is late, or `gives_up` accepts the time waited so far.
     /// Fails if the connection is closed.
     pub fn receive_unchecked(&mut self, gives_up: impl Fn(Duration) -> bool) -> Result<Option<Reply>> {
+        self.poll(gives_up, |client| client.receive_within(REPLY_POLL_INTERVAL))
+    }
+
+    /// Repeats `attempt` until it has a result, within the time limits of [`Self::receive_unchecked`].
+    fn poll<T>(
+        &mut self,
+        gives_up: impl Fn(Duration) -> bool,
+        attempt: impl Fn(&mut Client) -> Result<Option<T>>,
+    ) -> Result<Option<T>> {
         let (began, mut stopwatch) = (Instant::now(), self.shared.stalls.stopwatch());
         loop {
-            if let Some(reply) = self.client.receive_within(REPLY_POLL_INTERVAL)? {
-                return Ok(Some(reply));
+            if let Some(result) = attempt(&mut self.client)? {
+                return Ok(Some(result));
             }
             let has_fault = self.shared.has_fault.load(Relaxed);
             if has_fault {
@@ -604,6 +619,15 @@ impl Connection<'_> {
         match *is_refusal && !is_nested {
             true => Outcome::Refused,
             false => Outcome::Unknown,
+        }
+    }
+
+    /// Reports that `request` got no reply, unless a fault is under way.
+    fn report_silence(&self, request: &str) {
+        if !self.shared.has_fault.load(Relaxed) {
+            let detail = format!("node {}: {request}", self.node);
+            self.shared
+                .suspect(Check::Ending, "a request gets no reply", detail, &[]);
         }
     }
 
