@@ -190,6 +190,38 @@ fn no_node_takes_a_slot_from_an_owner_that_has_keys_in_it() -> Result<()> {
 }
 
 #[test]
+fn a_slot_stays_open_while_its_importer_has_keys_in_another_database() -> Result<()> {
+    let nodes = Cluster::one_owner(
+        2,
+        &[("cluster-databases", "4"), ("cluster-failover-time", "3000")],
+    )?;
+    let (from, to) = (&nodes[SOURCE], &nodes[TARGET]);
+    let (mut source, mut target) = (from.connect()?, to.connect()?);
+    let key = key(0, "");
+    let migrate = |port: u16| format!("MIGRATE 127.0.0.1 {port} {key} 3 60000");
+    ok(&mut source, "SELECT 3")?;
+    ok(&mut target, "SELECT 3")?;
+    ok(&mut source, &format!("SET {key} kept"))?;
+    ok(&mut source, &format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id()))?;
+    // This comes second, so that the target knows both marks.
+    ok(&mut target, &format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id()))?;
+    ok(&mut source, &migrate(to.address().port()))?;
+    for action in ["STABLE", &format!("NODE {}", from.id())] {
+        ok(&mut target, &format!("CLUSTER SETSLOT 0 {action}"))?;
+        let view = to.text(&["CLUSTER", "NODES"])?;
+        ensure!(view.contains("[0-<-"), "after {action}: {view}");
+    }
+    wait_until("the source has stopped migrating", || {
+        Ok(!from.text(&["CLUSTER", "NODES"])?.contains("[0->-"))
+    })?;
+    ok(&mut target, &migrate(from.address().port()))?;
+    ok(&mut target, "CLUSTER SETSLOT 0 STABLE")?;
+    ensure!(!to.text(&["CLUSTER", "NODES"])?.contains('['));
+    ensure!(source.call(&["GET", &key])?.text() == Some("kept"));
+    Ok(())
+}
+
+#[test]
 #[ignore = "needs redis-cli"]
 fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
     reshard_with_another_database(true)
