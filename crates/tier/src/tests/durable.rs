@@ -87,6 +87,22 @@ fn a_base_keeps_its_segments_until_another_is_certainly_in_place() {
 }
 
 #[test]
+fn a_full_disk_asks_for_no_evictions_while_it_waits_for_a_new_base() {
+    let fixture = Fixture::new(SETTINGS, 4000);
+    let tier = &fixture.tier;
+    let rewrite = || tier.replace_base(&tier.seal(), || Ok::<_, ()>(())).unwrap();
+    fixture.cool_all(4000);
+    rewrite();
+    assert!(tier.needs_garbage());
+    // Empty the four oldest segments, as LRU eviction does.
+    (0..256).for_each(|n| fixture.set(n, n));
+    assert!(tier.waits_for_new_base() && !tier.is_reclaimable());
+    assert!(!tier.needs_garbage());
+    rewrite();
+    assert!(tier.is_reclaimable());
+}
+
+#[test]
 fn a_segment_is_never_referred_to_after_its_sync_has_failed() {
     let fixture = Fixture::new(SETTINGS, 100);
     fixture.cool_all(100);
