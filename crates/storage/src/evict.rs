@@ -95,6 +95,7 @@ pub struct EvictionRules {
     /// The time of the access clock, in ms.
     pub now_ms: i64,
     /// True to spare the keys whose values are on disk, because removing them would free neither memory nor disk space.
+    /// They are still chosen if no other key is found.
     pub spares_disk: bool,
 }
 
@@ -129,6 +130,8 @@ pub struct Evictor {
     census: Census,
     /// Keys to evict, with their scores, in ascending order of score.
     candidates: Vec<(u64, Victim)>,
+    /// [`EvictionRules::spares_disk`] of the last call.
+    spares_disk: bool,
     /// Selects the next table to visit, as a fraction of 2^64 of the total weight.
     turn: u64,
     /// Scratch space for one visit.
@@ -168,6 +171,26 @@ impl Evictor {
     /// # Errors
     /// See [`NoVictim`].
     pub fn choose<'k>(
+        &mut self,
+        keyspace: &'k Keyspace,
+        rules: EvictionRules,
+        rng: &mut impl Rng,
+    ) -> Result<(Locked<'k>, Victim), NoVictim> {
+        if rules.spares_disk && !self.spares_disk {
+            self.candidates.clear();
+        }
+        self.spares_disk = rules.spares_disk;
+        match self.search(keyspace, rules, rng) {
+            Err(NoVictim::TryLater) if rules.spares_disk => {
+                let spares_disk = false;
+                self.search(keyspace, EvictionRules { spares_disk, ..rules }, rng)
+            }
+            chosen => chosen,
+        }
+    }
+
+    /// Returns the next candidate, and runs rounds if there is none.
+    fn search<'k>(
         &mut self,
         keyspace: &'k Keyspace,
         rules: EvictionRules,
@@ -214,7 +237,6 @@ impl Evictor {
             let is_still_due = |entry: &Entry| {
                 (entry.has_expiry() || !rules.policy.volatile_only())
                     && !entry.is_protected()
-                    && !rules.spares(entry)
                     && rules.score(entry).is_none_or(|now| now >= score)
                     && !keyspace.hidden.has(entry.key())
             };
@@ -264,7 +286,7 @@ impl Evictor {
                 buckets += count.min(d.table.bucket_count());
                 for &pos in &self.positions {
                     let entry = d.table.get_mut_unmeasured(pos);
-                    if !(keyspace.hidden.has(entry.key()) || rules.spares(entry)) {
+                    if !(keyspace.hidden.has(entry.key()) || (rules.spares_disk && entry.is_on_disk())) {
                         entry.set_usage(entry.usage().aged());
                         let score = rules.score(entry).unwrap_or_else(|| rng.random());
                         self.candidates.push((score, Victim { stripe, db, pos }));
@@ -285,11 +307,6 @@ impl Evictor {
 }
 
 impl EvictionRules {
-    /// See [`Self::spares_disk`].
-    fn spares(self, entry: &Entry) -> bool {
-        self.spares_disk && entry.is_on_disk()
-    }
-
     /// Returns how much a key deserves to be evicted, or `None` if the policy chooses randomly. A key's score does not
     /// fall unless the key is used.
     #[inline(always)]

@@ -78,14 +78,7 @@ pub fn evict(w: &mut Worker) -> Result<Eviction, NoVictim> {
         now_ms: w.steady_ms,
         spares_disk: engine.eviction_spares_disk(),
     };
-    let mut choose = |rules| w.evictor.choose(&engine.keyspace, rules, &mut w.rng);
-    let (mut locked, victim) = match choose(rules) {
-        Err(NoVictim::TryLater) if rules.spares_disk => choose(EvictionRules {
-            spares_disk: false,
-            ..rules
-        })?,
-        chosen => chosen?,
-    };
+    let (mut locked, victim) = w.evictor.choose(&engine.keyspace, rules, &mut w.rng)?;
     // Check the role under the stripe lock, where it cannot change. The server may have just become a replica, and a
     // replica would not log the eviction.
     if engine.ignores_maxmemory() {
