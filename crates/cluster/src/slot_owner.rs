@@ -103,10 +103,8 @@ async fn ask_owner(cluster: Arc<Cluster>, owner: NodeId, slot: u16, to: NodeId) 
 
 /// Assigns a slot that has no owner, or that `to` owns already.
 async fn assign_without_loss(cluster: Arc<Cluster>, slot: u16, to: NodeId) -> Result<(), PlaneError> {
-    // A stale view could hide another owner. Also apply the view: a node that loses the slot and its IMPORTING state in
-    // one step takes its keys for strays.
+    // A stale view could hide another owner.
     cluster.plane().propose(ClusterEntry::Barrier).await?;
-    cluster.view_owner.applied().await;
     let view = cluster.view();
     match owner(&view, slot).filter(|owner| *owner != to) {
         Some(owner) if owner == view.me => give(&cluster, slot, to).await,
