@@ -187,7 +187,7 @@ impl Relay for Guest {
             return None;
         }
         if w.era != self.era {
-            self.channel.link().close();
+            self.channel.close(wire::ROLE_CHANGED);
             return Flow::Close.into_interruption();
         }
         if self.queued < self.header.queued {

@@ -2,7 +2,7 @@
 //!
 //! A request that an entry node has given up on one link must never run later, because the entry node may have repeated
 //! it. Two rules ensure that: a new link replaces the previous one of the same lane before it is confirmed, and a
-//! link ends when its owner's role changes.
+//! link runs no request once its owner's role has changed.
 //!
 //! Must not know: requests, how nodes authenticate.
 

@@ -76,6 +76,7 @@ struct LinkState {
     peer_clock: PeerClock,
     peer_stamp: Stamp,
     is_closed: bool,
+    has_failed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -209,6 +210,11 @@ impl Link {
         wake(&mut state.task);
     }
 
+    /// Returns `true` if [`Self::run`] has failed before this side closed the link.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.0.lock().has_failed
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.0.lock().is_closed
     }
@@ -263,6 +269,10 @@ impl Link {
             self.poll_send(cx, &mut stream, &mut output, &mut sent, &stamp)
         })
         .await
+        .inspect_err(|_| {
+            let mut state = self.0.lock();
+            state.has_failed = !state.is_closed;
+        })
     }
 
     /// Sends `output` from position `sent` on, and then the channels' frames. Returns `Ready` when the link ends.

@@ -24,6 +24,10 @@ pub(crate) const DISCONNECT: &[u8] = b"disconnect";
 /// A reply of at least this many bytes is passed on in pieces. The connection must then close if the guest is lost.
 pub(crate) const MIN_STREAMED_BYTES: usize = 1 << 20;
 
+/// The reason with which a guest closes its channel if its node's role has changed since the link was accepted. No
+/// request runs on that link any more, so the entry node must replace it.
+pub(crate) const ROLE_CHANGED: &[u8] = b"role changed";
+
 /// The error for a request that may have run on a node that was then lost.
 pub(crate) const UNKNOWN_OUTCOME: &str =
     "ERR The node that ran the command was lost. The command may or may not have taken effect";

@@ -121,6 +121,41 @@ fn interrupted_writes_take_effect_once() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_write_waits_through_many_planned_failovers() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(1, 2).directive("cluster-node-timeout", "120000"))?;
+    for node in [0, 1] {
+        expect(
+            &mut own_port(&cluster, node)?,
+            &[("CLIENT PAUSE 600000 WRITE", "+OK")],
+        )?;
+    }
+    let client = &mut cluster.connect_standalone(2)?;
+    client.send(&["INCR", "n"])?;
+    for (old, new) in [(0, 1), (1, 0), (0, 1), (1, 0)] {
+        wait_until("the write waits on the primary", || {
+            Ok(own_port(&cluster, old)?
+                .text(&["CLIENT", "LIST"])?
+                .contains("cmd=incr")
+                || number(
+                    &mut own_port(&cluster, 2)?,
+                    "cluster",
+                    "forwarded_requests_failed",
+                )? > 0)
+        })?;
+        wait_until("the node is the primary", || {
+            own_port(&cluster, new)?.command("CLUSTER FAILOVER")?;
+            Ok(cluster.primaries() == [new])
+        })?;
+    }
+    for node in [0, 1] {
+        expect(&mut own_port(&cluster, node)?, &[("CLIENT UNPAUSE", "+OK")])?;
+    }
+    assert_eq!(next(client)?, ":1");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_planned_failover_closes_no_connection() -> Result<()> {
     // Each new primary lacks a required replica until the old one has followed it.
     let setup = Setup::standalone(1, 2)

@@ -19,9 +19,10 @@ use super::queue::{Request, Stage};
 use super::sending::invalidate_cache;
 use super::{Entry, Pace, RemoteGuest};
 use crate::scripts;
-use crate::wire::{Blocked, DISCONNECT, MIN_STREAMED_BYTES, Refused, Stall, UNKNOWN_OUTCOME};
+use crate::wire::{Blocked, DISCONNECT, MIN_STREAMED_BYTES, ROLE_CHANGED, Refused, Stall, UNKNOWN_OUTCOME};
 
-/// A request fails when this many links were lost with it, because it may be what ends their servers.
+/// A request fails when this many links were lost with it, because it may be what ends their servers. A link that
+/// this node closes after a change of roles does not count.
 const MAX_LOSSES: u8 = 3;
 
 /// The result of looking at one guest's input.
@@ -309,7 +310,10 @@ impl Entry {
     pub(super) fn lose_guest(&mut self, at: usize, session: &Session) {
         let mut guest = self.guests.swap_remove(at);
         let was_busy = !guest.sent.numbers.is_empty();
-        let has_lost_link = guest.channel.link().is_closed();
+        if guest.channel.close_reason() == ROLE_CHANGED {
+            guest.channel.link().close();
+        }
+        let has_lost_link = guest.channel.link().has_failed();
         let notice = guest.channel.take_notice();
         let stall = notice.and_then(|notice| postcard::from_bytes::<Stall>(&notice).ok());
         self.home_version = 0;
