@@ -19,6 +19,9 @@ mod sync;
 mod users;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
 
 pub(crate) use sync::merge_libraries;
 pub use sync::{adopt, announce, on_view_change};
@@ -42,6 +45,8 @@ pub struct ClusterWideState {
     disconnects_requester: AtomicBool,
     /// The state that keeps this node's function libraries in sync with the cluster's.
     functions: functions::LibrarySync,
+    /// The time at which another node last disappeared from this node's view.
+    last_departure: Mutex<Option<Instant>>,
 }
 
 impl ClusterWideState {

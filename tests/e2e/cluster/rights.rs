@@ -58,6 +58,47 @@ fn a_deletion_outwaits_a_frozen_node_only_once() -> Result<()> {
     Ok(())
 }
 
+/// Returns a cluster that has the user `app`, a frozen node, and a running node. Neither of the two is the leader.
+fn cluster_with_a_frozen_node() -> Result<(Cluster, usize, usize)> {
+    let mut nodes = Cluster::without_slots(5, DIRECTIVES)?;
+    wait_until("all nodes vote", || {
+        Ok(nodes.cluster_info(1, "cluster_raft_voters")? == "5")
+    })?;
+    nodes[0].ok(CREATE_APP)?;
+    let frozen = (nodes.leader().unwrap_or(0) + 1) % 5;
+    nodes.stop(frozen)?;
+    Ok((nodes, frozen, (frozen + 1) % 5))
+}
+
+#[test]
+fn a_deletion_outwaits_a_node_that_does_not_know_of_its_removal() -> Result<()> {
+    let (nodes, frozen, other) = cluster_with_a_frozen_node()?;
+    let began = Instant::now();
+    nodes[other].ok(&format!("CLUSTER FORGET {}", nodes.id(frozen)))?;
+    ensure!(text(&mut nodes[other].connect()?, "ACL DELUSER app")? == ":1");
+    ensure!(began.elapsed() >= NODE_TIMEOUT, "the frozen node may still serve");
+    wait_until("an old removal delays nothing", || {
+        let began = Instant::now();
+        nodes[other].ok("ACL SETUSER default -monitor")?;
+        Ok(began.elapsed() < NODE_TIMEOUT)
+    })
+}
+
+#[test]
+fn a_deletion_outwaits_a_frozen_node_when_its_own_node_is_removed() -> Result<()> {
+    let (nodes, _, leaving) = cluster_with_a_frozen_node()?;
+    let (began, staying) = (Instant::now(), (leaving + 1) % 5);
+    let mut admin = nodes[leaving].connect()?;
+    admin.send(&["ACL", "DELUSER", "app"])?;
+    wait_until("the deletion is committed", || {
+        Ok(logged_in(nodes[leaving].connect()?, "app").is_err())
+    })?;
+    nodes[staying].ok(&format!("CLUSTER FORGET {}", nodes.id(leaving)))?;
+    ensure!(!admin.receive()?.is_error());
+    ensure!(began.elapsed() >= NODE_TIMEOUT, "the frozen node may still serve");
+    Ok(())
+}
+
 #[test]
 fn a_node_without_a_leader_serves_only_operators_and_checks_logins_later() -> Result<()> {
     let mut nodes = Cluster::without_slots(3, DIRECTIVES)?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_base_threads::control;
+use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{NodeId, monotonic_ms};
 use holdfast_engine::Engine;
 use holdfast_engine::acl::lease::{self, Obstacle};
@@ -51,9 +52,18 @@ pub(crate) fn stays_without_lease(engine: &Engine) -> bool {
     !has_lease
 }
 
+/// Records the time if another node has left the cluster, or this node has left the others.
+pub(super) fn note_departures(cluster: &Cluster, before: &View, now: &View) {
+    let is_gone = |node: &NodeId| *node != before.me && !now.state.nodes.contains_key(node);
+    if before.state.nodes.keys().any(is_gone) {
+        *cluster.cluster_wide.last_departure.lock() = Some(Instant::now());
+    }
+}
+
 /// Waits until no node decides with older users than this node has. That takes up to the length of the lease if a node
-/// has just failed or is cut off.
+/// has just failed, has just been removed or is cut off.
 pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
+    let began = Instant::now();
     let (view, engine) = (cluster.view(), &cluster.engine);
     // The margin covers a leader that answers before it has applied the change itself.
     let longest = Duration::from_millis(lease::duration_ms(engine)) + failover_time(&engine.config);
@@ -63,6 +73,18 @@ pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
         .collect();
     for wait in waits {
         let _ends_only_at_shutdown = wait.await;
+    }
+    // A node that is no longer in the view cannot be asked. It may not know that, and serves until its lease ends.
+    cluster.view_owner.applied().await;
+    let last_departure = *cluster.cluster_wide.last_departure.lock();
+    let left = last_departure.and_then(|at| longest.checked_sub(at.min(began).elapsed()));
+    if let Some(left) = left {
+        tracing::info!(
+            "The reply to a change of the users waits {} ms, because a node has just left the cluster and may still trust \
+             the old users",
+            left.as_millis()
+        );
+        tokio::time::sleep(left).await;
     }
 }
 

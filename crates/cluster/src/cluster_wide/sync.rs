@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{ClusterEntry, View};
 
-use super::{functions, settings, users};
+use super::{functions, rights, settings, users};
 use crate::Cluster;
 use crate::plane::PlaneError;
 
@@ -23,6 +23,9 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
         );
         let acl = before.map(|view| &view.state.acl);
         users::follow(&cluster.engine, &cluster.cluster_wide, acl, &now.state.acl);
+        if let Some(before) = before {
+            rights::note_departures(cluster, before, now);
+        }
         if let Some(search) = cluster.search.get() {
             search.install(now);
         }
