@@ -100,6 +100,24 @@ fn a_deletion_outwaits_a_frozen_node_when_its_own_node_is_removed() -> Result<()
 }
 
 #[test]
+fn only_one_of_several_simultaneous_changes_counts_as_the_creation_of_a_user() -> Result<()> {
+    let (nodes, _, other) = cluster_with_a_frozen_node()?;
+    let mut admins = [nodes[other].connect()?, nodes[other].connect()?];
+    let began = Instant::now();
+    for (admin, rule) in admins.iter_mut().zip(["+publish", "-publish"]) {
+        admin.send(&["ACL", "SETUSER", "new", rule])?;
+    }
+    for admin in &mut admins {
+        ensure!(!admin.receive()?.is_error());
+    }
+    ensure!(
+        began.elapsed() >= NODE_TIMEOUT,
+        "neither change has waited for the frozen node"
+    );
+    Ok(())
+}
+
+#[test]
 fn a_node_without_a_leader_serves_only_operators_and_checks_logins_later() -> Result<()> {
     let mut nodes = Cluster::without_slots(3, DIRECTIVES)?;
     wait_for_voters(&nodes)?;

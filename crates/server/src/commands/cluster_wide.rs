@@ -38,6 +38,8 @@ const MAX_ATTEMPTS: usize = 100;
 #[derive(Debug)]
 pub(super) enum Answer {
     Ok,
+    /// OK for a user that did not exist, and so has lost no right.
+    NewUser,
     Bulk(Vec<u8>),
     Int(i64),
 }
@@ -49,8 +51,6 @@ pub(super) enum Effect {
     Local,
     /// All nodes.
     Shared,
-    /// All nodes, and it creates a user.
-    AddsUser,
     /// All nodes, and it may take a right or a password away.
     RemovesRights,
 }
@@ -98,7 +98,7 @@ where
         };
     }
     let (server, client) = (Arc::clone(call.server), Arc::clone(&call.session.client));
-    let changes_users = matches!(effect, Effect::AddsUser | Effect::RemovesRights);
+    let changes_users = effect == Effect::RemovesRights;
     let open_user =
         (changes_users && call.session.has_open_user()).then(|| Arc::clone(call.session.login.account()));
     let check = server.cluster.get().cloned().zip(open_user);
@@ -137,17 +137,17 @@ async fn serialized_work(server: Arc<Server>, client: u64, effect: Effect, work:
     follow(&server).await;
     let ends = cluster.cluster_wide.end();
     drop(turn);
-    match effect {
-        Effect::Shared | Effect::AddsUser if outcome.is_ok() => applied_everywhere(cluster).await,
-        Effect::RemovesRights if outcome.is_ok() => rights::in_effect_everywhere(cluster).await,
-        Effect::Local | Effect::Shared | Effect::AddsUser | Effect::RemovesRights => {}
+    match (effect, &outcome) {
+        (Effect::Local, _) | (_, Err(_)) => {}
+        (Effect::Shared, _) | (_, Ok(Answer::NewUser)) => applied_everywhere(cluster).await,
+        (Effect::RemovesRights, _) => rights::in_effect_everywhere(cluster).await,
     }
     (outcome, ends)
 }
 
 fn write(reply: &mut Reply, outcome: Outcome) {
     match outcome {
-        Ok(Answer::Ok) => reply.ok(),
+        Ok(Answer::Ok | Answer::NewUser) => reply.ok(),
         Ok(Answer::Bulk(bytes)) => reply.bulk(&bytes),
         Ok(Answer::Int(number)) => reply.int(number),
         Err(text) => reply.error(&text),
@@ -178,7 +178,7 @@ pub(super) async fn propose(server: &Arc<Server>, change: ClusterEntry) -> Resul
 /// Fails if `derive` or the proposal fails.
 async fn propose_derived(
     server: &Server,
-    derive: impl Fn() -> Result<ClusterEntry, PlaneError>,
+    mut derive: impl FnMut() -> Result<ClusterEntry, PlaneError>,
 ) -> Result<(), PlaneError> {
     let Some(cluster) = server.cluster.get() else {
         return Ok(());

@@ -17,12 +17,13 @@ use crate::server::Server;
 
 pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec<u8>>) -> ServerResult {
     let (server, name) = (Arc::clone(call.server), name.to_vec());
-    let effect = match server.engine.acl.users.get(&name) {
-        Some(_) => Effect::RemovesRights,
-        None => Effect::AddsUser,
-    };
-    later(call, effect, async move {
-        let derive = || Ok(put(&server, &name, Some(&user_after(&server, &name, &rules)?)));
+    later(call, Effect::RemovesRights, async move {
+        // Only the attempt that commits can tell, because another client may create the user first.
+        let mut is_new = false;
+        let derive = || {
+            is_new = server.engine.acl.users.get(&name).is_none();
+            Ok(put(&server, &name, Some(&user_after(&server, &name, &rules)?)))
+        };
         propose_derived(&server, derive)
             .await
             .map_err(|error| error.to_string())?;
@@ -31,7 +32,7 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
             .acl
             .configured
             .note_rules(&name, &rules, &defaults(&engine.config));
-        Ok(Answer::Ok)
+        Ok(if is_new { Answer::NewUser } else { Answer::Ok })
     })
 }
 
