@@ -89,11 +89,17 @@ pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
 }
 
 async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
-    let began = Instant::now();
+    let (began, began_ms) = (Instant::now(), monotonic_ms());
     while cluster.view().state.nodes.contains_key(&node) {
+        let has_recent_report = cluster.plane().group().complete_as_of_ms >= Some(began_ms);
         let failed_for = Duration::from_millis(cluster.plane().peer(node).failed_for_ms);
         let left = longest.saturating_sub(began.elapsed().max(failed_for));
         if left.is_zero() {
+            // The node may have returned, and got a lease, since the leader last reported it as failed.
+            if !has_recent_report && began.elapsed() < longest {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
             let node = cluster.view().state.name_of(node);
             tracing::warn!(
                 "Node {node} has not confirmed a change of the users. It serves no data until it has caught up, except \
