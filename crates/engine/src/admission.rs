@@ -127,6 +127,13 @@ pub fn admit(
         Blocked, Client, Committed, Exec, Participant, Queued, Relayed, Script, ScriptCall, Sentinel,
     };
 
+    // Read the lease before the users. A node that catches up in between would otherwise pass both checks.
+    let rights_lease = match (moment, &mut requester) {
+        (BeforeLock, Client(s, _)) => checks::rights_lease(s, w, entry),
+        (BeforeLock, Relayed(s)) => checks::rights_lease_to_forward(s, w, entry),
+        _ => Ok(()),
+    };
+
     macro_rules! in_order {
         ($($moment:pat, $requester:pat => $check:expr;)*) => {
             $(if let ($moment, $requester) = (moment, &mut requester) { $check?; })*
@@ -151,8 +158,7 @@ pub fn admit(
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
         BeforeLock, Client(..) | Relayed(_)      => checks::kept_names(entry, frame);
         BeforeLock, Client(s, _)                 => checks::server_state(s, entry);
-        BeforeLock, Client(s, _)                 => checks::rights_lease(s, w, entry);
-        BeforeLock, Relayed(s)                   => checks::rights_lease_to_forward(s, w, entry);
+        BeforeLock, Client(..) | Relayed(_)      => rights_lease;
         BeforeLock, Participant { ignores_maxmemory } => checks::participant(w, entry, *ignores_maxmemory);
         BeforeLock, Script(_, script)            => checks::script_role(script, w);
         BeforeLock, Script(_, script)            => checks::script_admitted_as_write(script, w, entry);
