@@ -299,6 +299,11 @@ impl<'s> Session<'s> {
         }
     }
 
+    /// Returns the entry node of the last request, if that was answered.
+    pub fn entry(&self) -> Option<usize> {
+        self.entry
+    }
+
     /// Pauses for about `mean_ms`. Returns `false` once the client must stop.
     pub fn pause(&mut self, mean_ms: u64) -> bool {
         let divisor = if self.shared.has("heavy-load") { 6 } else { 1 };

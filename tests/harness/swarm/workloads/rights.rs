@@ -19,6 +19,12 @@ const TRIED_USERS: usize = 4;
 
 pub(super) struct Rights;
 
+/// The removal of a user's right, and the node that has acknowledged it.
+struct Revocation {
+    user: String,
+    node: usize,
+}
+
 impl Workload for Rights {
     fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
         let (mut admin, mut revoked) = (session.shared.admin_session(), Vec::new());
@@ -32,22 +38,22 @@ impl Workload for Rights {
                 format!("user-{}-{number}", episode(session)),
             ));
             // Outside a cluster, each server has its own users.
-            for user in revoked
+            for revocation in revoked
                 .iter()
                 .rev()
                 .take(TRIED_USERS)
                 .filter(|_| admin.shared.has("cluster"))
             {
-                let connections = log_in_everywhere(&admin, user);
-                try_right(&admin, connections, user, "a new connection");
+                let connections = log_in_everywhere(&admin, &revocation.user);
+                try_right(&admin, connections, revocation, "a new connection");
             }
         }
         Ok(())
     }
 }
 
-/// Returns the user if its right was removed.
-fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<String> {
+/// Returns `None` unless the right was removed.
+fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<Revocation> {
     let nodes = admin.shared.entry_nodes();
     let is_ok = |reply: &Reply| *reply == Reply::ok() || *reply == Reply::Integer(1);
     admin
@@ -67,10 +73,14 @@ fn grant_and_revoke(admin: &mut Session<'_>, user: String) -> Option<String> {
         format!("ACL SETUSER {user} -publish")
     };
     admin.call("", &[command(&line)]).reply().filter(is_ok)?;
+    let revocation = Revocation {
+        user,
+        node: admin.entry()?,
+    };
     if nodes == admin.shared.entry_nodes() {
-        try_right(admin, connections, &user, "an old connection");
+        try_right(admin, connections, &revocation, "an old connection");
     }
-    Some(user)
+    Some(revocation)
 }
 
 fn log_in_everywhere<'s>(admin: &Session<'s>, user: &str) -> Vec<Connection<'s>> {
@@ -93,7 +103,8 @@ fn log_in_everywhere<'s>(admin: &Session<'s>, user: &str) -> Vec<Connection<'s>>
 }
 
 /// Sends all requests before it waits for a reply, so that a frozen node finds one when it resumes.
-fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, user: &str, how: &str) {
+fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, revocation: &Revocation, how: &str) {
+    let Revocation { user, node } = revocation;
     let request = [command(&format!("PUBLISH {user} allowed"))];
     connections.retain_mut(|connection| connection.send_unchecked(&request).is_ok());
     for mut connection in connections {
@@ -101,19 +112,23 @@ fn try_right(admin: &Session<'_>, mut connections: Vec<Connection<'_>>, user: &s
             .receive_unchecked(|_| false)
             .is_ok_and(|reply| matches!(reply, Some(Reply::Integer(_))))
         {
-            let detail = format!("{user} on node {}, on {how}", connection.node);
-            let removal = (!is_member(admin, connection.node)).then_some(Cause::NodeRemoved(connection.node));
-            admin.shared.suspect(
-                Check::Rights,
-                "a removed right still works",
-                detail,
-                removal.as_slice(),
+            let detail = format!(
+                "{user} on node {}, on {how}, removed through node {node}",
+                connection.node
             );
+            let departed = [connection.node, *node]
+                .into_iter()
+                .filter(|node| !is_member(admin, *node));
+            let removals = Vec::from_iter(departed.map(Cause::NodeRemoved));
+            admin
+                .shared
+                .suspect(Check::Rights, "a removed right still works", detail, &removals);
         }
     }
 }
 
-/// Returns `false` if the node runs alone or does not answer. A node that has left its cluster keeps the users that it had then.
+/// Returns `false` if the node runs alone or does not answer. A node that has left its cluster keeps the users that it had then,
+/// and its own changes reach no other node.
 fn is_member(admin: &Session<'_>, node: usize) -> bool {
     let mut session = admin.shared.admin_session().through(node);
     let reply = session.try_call("", &[command("CLUSTER STATUS")]).reply();
