@@ -5,13 +5,15 @@ use anyhow::Result;
 use super::{CopyKind, DATA_SLOTS, Workload, episode, filler, key};
 use crate::cluster::slot_of;
 use crate::reply::Reply;
-use crate::swarm::findings::Cause::{Eviction, EvictionOfAnyKey, LostDataIn};
+use crate::swarm::findings::Cause::{Eviction, EvictionOfAnyKey, KeyMigration, LostDataIn};
 use crate::swarm::findings::Check;
 use crate::swarm::session::{OTHER_DATABASE, Session, Words, command, first_error};
 
 const KEYS_PER_SLOT: usize = 45;
 /// The expiry time of every fourth key, in Unix seconds.
 const FAR_FUTURE_S: i64 = 9_000_000_000;
+/// MIGRATE sends the remaining time to live, as in Redis, so its transfer delays the expiry. This is its timeout.
+const MAX_TRANSFER_S: i64 = 60;
 /// For each type: the command that writes the value `$V` to the key `$K`, and one that returns that value.
 const TYPES: &[(&str, &str)] = &[
     ("SET $K $V", "GET $K"),
@@ -96,22 +98,30 @@ fn are_intact(session: &mut Session<'_>) -> Result<bool> {
         let (mut wrong, mut are_all_volatile) = (Vec::new(), true);
         for (key, replies) in keys.iter().zip(replies.chunks(2)) {
             let expiry = Reply::Integer(if key.expires { FAR_FUTURE_S } else { -1 });
-            if replies[1] != expiry
-                || first_error(&replies[0]).is_some()
-                || !contains(&replies[0], &key.value)
-            {
-                wrong.push((key.name.clone(), replies[1] == Reply::Integer(-2)));
+            let has_value = first_error(&replies[0]).is_none() && contains(&replies[0], &key.value);
+            let is_delayed = matches!(replies[1], Reply::Integer(at) if (1..=MAX_TRANSFER_S).contains(&(at - FAR_FUTURE_S)));
+            if has_value && key.expires && is_delayed {
+                is_intact = false;
+                let detail = format!("{}: {:?}", key.name, replies[1]);
+                session
+                    .shared
+                    .suspect(Check::Loss, "old keys expire later", detail, &[KeyMigration]);
+            } else if replies[1] != expiry || !has_value {
+                wrong.push((&key.name, &replies[0], &replies[1]));
                 are_all_volatile &= key.expires && replies[1] == Reply::Integer(-2);
             }
         }
-        if let Some((name, is_missing)) = wrong.first() {
+        if let Some(&(name, value, expiry)) = wrong.first() {
             is_intact = false;
-            let symptom = if *is_missing {
+            let symptom = if *expiry == Reply::Integer(-2) {
                 "old keys are missing"
             } else {
                 "old keys have changed"
             };
-            let detail = format!("{} keys in the slot of {name}", wrong.len());
+            let detail = format!(
+                "{} keys in the slot of {name}, which has the expiry {expiry:?} and the value {value:?}",
+                wrong.len()
+            );
             let eviction = if are_all_volatile {
                 Eviction
             } else {
