@@ -10,6 +10,8 @@ use holdfast_tests::ports::free_port;
 use holdfast_tests::wait::wait_until;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than the requests to a frozen node take to time out, which a test could mistake for the wait for its lease.
+const LONG_NODE_TIMEOUT: Duration = Duration::from_secs(8);
 const DIRECTIVES: &[(&str, &str)] = &[("cluster-node-timeout", "3000")];
 const CREATE_APP: &str = "ACL SETUSER app on >pw ~* &* +@all -@admin";
 
@@ -60,7 +62,7 @@ fn a_deletion_outwaits_a_frozen_node_only_once() -> Result<()> {
 
 /// Returns a cluster that has the user `app`, a frozen node, and a running node. Neither of the two is the leader.
 fn cluster_with_a_frozen_node() -> Result<(Cluster, usize, usize)> {
-    let mut nodes = Cluster::without_slots(5, DIRECTIVES)?;
+    let mut nodes = Cluster::without_slots(5, &[("cluster-node-timeout", "8000")])?;
     wait_until("all nodes vote", || {
         Ok(nodes.cluster_info(1, "cluster_raft_voters")? == "5")
     })?;
@@ -76,11 +78,14 @@ fn a_deletion_outwaits_a_node_that_does_not_know_of_its_removal() -> Result<()> 
     let began = Instant::now();
     nodes[other].ok(&format!("CLUSTER FORGET {}", nodes.id(frozen)))?;
     ensure!(text(&mut nodes[other].connect()?, "ACL DELUSER app")? == ":1");
-    ensure!(began.elapsed() >= NODE_TIMEOUT, "the frozen node may still serve");
+    ensure!(
+        began.elapsed() >= LONG_NODE_TIMEOUT,
+        "the frozen node may still serve"
+    );
     wait_until("an old removal delays nothing", || {
         let began = Instant::now();
         nodes[other].ok("ACL SETUSER default -monitor")?;
-        Ok(began.elapsed() < NODE_TIMEOUT)
+        Ok(began.elapsed() < LONG_NODE_TIMEOUT)
     })
 }
 
@@ -95,7 +100,10 @@ fn a_deletion_outwaits_a_frozen_node_when_its_own_node_is_removed() -> Result<()
     })?;
     nodes[staying].ok(&format!("CLUSTER FORGET {}", nodes.id(leaving)))?;
     ensure!(!admin.receive()?.is_error());
-    ensure!(began.elapsed() >= NODE_TIMEOUT, "the frozen node may still serve");
+    ensure!(
+        began.elapsed() >= LONG_NODE_TIMEOUT,
+        "the frozen node may still serve"
+    );
     Ok(())
 }
 
@@ -111,7 +119,7 @@ fn only_one_of_several_simultaneous_changes_counts_as_the_creation_of_a_user() -
         ensure!(!admin.receive()?.is_error());
     }
     ensure!(
-        began.elapsed() >= NODE_TIMEOUT,
+        began.elapsed() >= LONG_NODE_TIMEOUT,
         "neither change has waited for the frozen node"
     );
     Ok(())
