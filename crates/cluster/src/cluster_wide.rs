@@ -45,7 +45,7 @@ pub struct ClusterWideState {
     disconnects_requester: AtomicBool,
     /// The state that keeps this node's function libraries in sync with the cluster's.
     functions: functions::LibrarySync,
-    /// The time at which another node last disappeared from this node's view.
+    /// The time at which this node last learned that a node has left.
     last_departure: Mutex<Option<Instant>>,
 }
 

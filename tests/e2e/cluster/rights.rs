@@ -108,6 +108,22 @@ fn a_deletion_outwaits_a_frozen_node_when_its_own_node_is_removed() -> Result<()
 }
 
 #[test]
+fn a_deletion_outwaits_a_node_that_was_removed_before_a_restart() -> Result<()> {
+    let (mut nodes, frozen, other) = cluster_with_a_frozen_node()?;
+    let began = Instant::now();
+    nodes[other].ok(&format!("CLUSTER FORGET {}", nodes.id(frozen)))?;
+    nodes[other].ok("CLUSTER SAVECONFIG")?;
+    nodes.terminate(other)?;
+    nodes.restart_node(other)?;
+    ensure!(text(&mut nodes[other].connect()?, "ACL DELUSER app")? == ":1");
+    ensure!(
+        began.elapsed() >= LONG_NODE_TIMEOUT,
+        "the frozen node may still serve"
+    );
+    Ok(())
+}
+
+#[test]
 fn only_one_of_several_simultaneous_changes_counts_as_the_creation_of_a_user() -> Result<()> {
     let (nodes, _, other) = cluster_with_a_frozen_node()?;
     let mut admins = [nodes[other].connect()?, nodes[other].connect()?];

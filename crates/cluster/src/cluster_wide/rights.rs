@@ -52,10 +52,17 @@ pub(crate) fn stays_without_lease(engine: &Engine) -> bool {
     !has_lease
 }
 
-/// Records the time if another node has left the cluster, or this node has left the others.
-pub(super) fn note_departures(cluster: &Cluster, before: &View, now: &View) {
-    let is_gone = |node: &NodeId| *node != before.me && !now.state.nodes.contains_key(node);
-    if before.state.nodes.keys().any(is_gone) {
+/// Records the time if another node has left the cluster, or this node has left the others. A node that starts or joins
+/// cannot tell how old a removal is, and takes it for a new one.
+pub(super) fn note_departures(cluster: &Cluster, before: Option<&View>, now: &View) {
+    let known = before
+        .filter(|before| before.state.cluster == now.state.cluster)
+        .map_or(0, |before| before.state.removed_nodes);
+    let has_lost_peer = before.is_some_and(|before| {
+        let is_gone = |node: &NodeId| *node != before.me && !now.state.nodes.contains_key(node);
+        before.state.nodes.keys().any(is_gone)
+    });
+    if has_lost_peer || now.state.removed_nodes != known {
         *cluster.cluster_wide.last_departure.lock() = Some(Instant::now());
     }
 }
@@ -80,7 +87,7 @@ pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
     let left = last_departure.and_then(|at| longest.checked_sub(at.min(began).elapsed()));
     if let Some(left) = left {
         tracing::info!(
-            "The reply to a change of the users waits {} ms, because a node has just left the cluster and may still trust \
+            "The reply to a change of the users waits {} ms, because a node that has left the cluster may still trust \
              the old users",
             left.as_millis()
         );

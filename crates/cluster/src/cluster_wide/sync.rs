@@ -23,9 +23,7 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
         );
         let acl = before.map(|view| &view.state.acl);
         users::follow(&cluster.engine, &cluster.cluster_wide, acl, &now.state.acl);
-        if let Some(before) = before {
-            rights::note_departures(cluster, before, now);
-        }
+        rights::note_departures(cluster, before.map(|view| &**view), now);
         if let Some(search) = cluster.search.get() {
             search.install(now);
         }

@@ -71,6 +71,7 @@ impl ClusterState {
         }
         self.remove_from_node_group(id);
         self.nodes.remove(&id);
+        self.removed_nodes = self.removed_nodes.saturating_add(1);
         self.rafts.remove(&raft_id);
         self.windows.remove(&raft_id);
         let mut changes = vec![ClusterChange::Left(id, raft_id)];
