@@ -683,6 +683,7 @@ impl World {
                 | ConsensusEvent::Abstaining
                 | ConsensusEvent::RivalLeader(_)
                 | ConsensusEvent::AwaitingSlotLease
+                | ConsensusEvent::MissedDownList
                 | ConsensusEvent::Readable(_)
                 | ConsensusEvent::JoinUnanswered { .. } => {}
                 ConsensusEvent::ManualFailover { .. } | ConsensusEvent::Offer { .. } => {

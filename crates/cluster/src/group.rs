@@ -94,6 +94,11 @@ impl RaftControlPlane {
                 let mut failures = failures.lock();
                 let since = |node: &NodeId| (*node, failures.get(node).copied().unwrap_or_else(Instant::now));
                 *failures = nodes.iter().map(since).collect();
+            } else if let ConsensusEvent::MissedDownList = event {
+                failures
+                    .lock()
+                    .values_mut()
+                    .for_each(|since| *since = Instant::now());
             }
             on_event(event);
         };

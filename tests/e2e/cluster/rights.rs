@@ -124,6 +124,39 @@ fn a_deletion_outwaits_a_node_that_was_removed_before_a_restart() -> Result<()> 
 }
 
 #[test]
+fn a_deletion_outwaits_a_node_that_has_returned_and_failed_again_unnoticed() -> Result<()> {
+    let (mut nodes, flapping, absent) = cluster_with_a_frozen_node()?;
+    let witness = (absent + 1) % 5;
+    let wait_for_failure = |nodes: &Cluster, node: usize| {
+        wait_until("the node has failed", || {
+            let list = nodes.ask(witness, "CLUSTER NODES")?;
+            Ok(list
+                .lines()
+                .any(|line| line.starts_with(nodes.id(node)) && line.contains(",fail ")))
+        })
+    };
+    // This reply takes until the first lease has ended.
+    nodes[absent].ok("ACL SETUSER default -monitor")?;
+    nodes.stop(absent)?;
+    wait_for_failure(&nodes, absent)?;
+    nodes.resume(flapping)?;
+    let mut app = logged_in(nodes[flapping].connect()?, "app")?;
+    wait_until("the node has a new lease", || {
+        Ok(text(&mut app, "DBSIZE")? == ":0")
+    })?;
+    nodes.stop(flapping)?;
+    let began = Instant::now();
+    wait_for_failure(&nodes, flapping)?;
+    nodes.resume(absent)?;
+    ensure!(text(&mut nodes[absent].connect()?, "ACL DELUSER app")? == ":1");
+    ensure!(
+        began.elapsed() >= LONG_NODE_TIMEOUT,
+        "the frozen node may still serve"
+    );
+    Ok(())
+}
+
+#[test]
 fn only_one_of_several_simultaneous_changes_counts_as_the_creation_of_a_user() -> Result<()> {
     let (nodes, _, other) = cluster_with_a_frozen_node()?;
     let mut admins = [nodes[other].connect()?, nodes[other].connect()?];

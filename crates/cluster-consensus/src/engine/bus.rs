@@ -495,6 +495,9 @@ impl ConsensusEngine {
         self.note_stored(&grant.stored);
         self.view_stale |= self.serving.release(grant.safe_index, grant.applied, &open);
         if grant.has_down {
+            if grant.health.abs_diff(self.health) > 1 {
+                self.out.events.push(ConsensusEvent::MissedDownList);
+            }
             let known = |members: &[RaftId]| -> Vec<NodeId> {
                 let nodes = members.iter().filter_map(|id| self.members.get(id).copied());
                 nodes.collect()

@@ -249,6 +249,8 @@ pub enum ConsensusEvent {
     FailoverTime(u64),
     /// The nodes that the leader considers dead.
     Down(Vec<NodeId>),
+    /// This node has missed a list of dead nodes, so each of them may have been alive until now.
+    MissedDownList,
     /// The replicas that hold their node group's data, according to the leader. Other replicas have no data yet.
     Readable(Vec<NodeId>),
     /// This leader has a new verdict for a node group whose primary does not serve.

@@ -345,7 +345,9 @@ impl Driver {
                     tracing::info!("The cluster's feature level is now {level}");
                 }
             }
-            ConsensusEvent::ManualFailover { .. } | ConsensusEvent::Offer { .. } => {}
+            ConsensusEvent::ManualFailover { .. }
+            | ConsensusEvent::MissedDownList
+            | ConsensusEvent::Offer { .. } => {}
         }
     }
 
