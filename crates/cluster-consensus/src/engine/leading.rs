@@ -15,7 +15,7 @@ use super::proposals::incarnation_of;
 use super::ready::member_changes;
 use super::serving::LeaderLeases;
 use super::voters::{self, Health};
-use super::{ConsensusEngine, Timing, codec, proto, timing};
+use super::{ConsensusEngine, ConsensusEvent, Timing, codec, proto, timing};
 use crate::proto::envelope::Payload;
 
 /// Maximum number of queued membership changes.
@@ -154,6 +154,9 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (nodes(&leadership.down), nodes(&leadership.readable));
+            if leadership.health.abs_diff(self.health) > 1 {
+                self.out.events.push(ConsensusEvent::MissedDownList);
+            }
             self.health = leadership.health;
             self.update_down_nodes(down);
             self.update_readable_replicas(readable);

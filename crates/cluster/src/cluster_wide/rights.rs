@@ -96,9 +96,11 @@ pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
 }
 
 async fn wait_for_node(cluster: Arc<Cluster>, node: NodeId, longest: Duration) {
-    let (began, began_ms) = (Instant::now(), monotonic_ms());
+    let began = Instant::now();
+    // A leader takes a tick to update its report after it has granted a lease. This margin is four ticks.
+    let recent_ms = monotonic_ms() + failover_time(&cluster.engine.config).as_millis() as u64 / 10;
     while cluster.view().state.nodes.contains_key(&node) {
-        let has_recent_report = cluster.plane().group().complete_as_of_ms >= Some(began_ms);
+        let has_recent_report = cluster.plane().group().complete_as_of_ms >= Some(recent_ms);
         let failed_for = Duration::from_millis(cluster.plane().peer(node).failed_for_ms);
         let left = longest.saturating_sub(began.elapsed().max(failed_for));
         if left.is_zero() {
