@@ -222,6 +222,8 @@ impl Reply {
     #[inline]
     pub fn clear(&mut self) {
         self.buf.clear();
+        // The room that was granted to this reply must not pass to the next one.
+        self.set_limit(self.limit);
         if self.has_shared() {
             (self.shared, self.shared_bytes) = (Vec::new(), 0);
         }

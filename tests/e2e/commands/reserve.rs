@@ -443,3 +443,31 @@ fn hundreds_of_clients_do_not_outrun_their_eviction() -> Result<()> {
     }
     servers.assert_unharmed()
 }
+
+/// Opens connections that each send a `request` and have to wait. `request` gets the number of the connection.
+fn waiting_clients(servers: &Contained, request: impl Fn(usize) -> String) -> Result<Vec<Client>> {
+    let mut clients = (0..100).map(|_| servers.connect()).collect::<Result<Vec<_>>>()?;
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.send_raw(format!("{}\r\n", request(number)).as_bytes())?;
+    }
+    let admin = &mut servers.connect()?;
+    wait_until("all clients wait", || {
+        Ok(admin.text(&["CLIENT", "LIST"])?.matches(" flags=b ").count() == clients.len())
+    })?;
+    Ok(clients)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn replies_to_commands_that_have_waited_stay_within_a_container() -> Result<()> {
+    let servers = Contained::start(Layout::Single)?;
+    let admin = &mut servers.connect()?;
+    run(admin, &words("SETRANGE large 8000000 x", "", 0))?;
+    run(admin, &words("CLIENT PAUSE 600000 WRITE", "", 0))?;
+    let clients = waiting_clients(&servers, |_| "GETEX large".into())?;
+    run(admin, &words("CLIENT UNPAUSE", "", 0))?;
+    for mut client in clients {
+        let _may_be_disconnected = client.receive();
+    }
+    servers.assert_unharmed()
+}

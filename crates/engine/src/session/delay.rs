@@ -71,8 +71,7 @@ impl Session {
         if !self.engine.is_paused() {
             self.client.set_flag(flag::BLOCKED, false);
         }
-        w.reply.set_proto(self.proto);
-        w.reply.library_style = self.library_style;
+        self.prepare_worker(w);
         let owned = self.delayed.as_ref().and_then(|delayed| delayed.frame.clone());
         let ticket = self.delayed.as_ref().and_then(|delayed| delayed.ticket.as_ref());
         let holder = ticket.and_then(Ticket::holder);

@@ -26,13 +26,19 @@ use crate::routing::import::Importing;
 use crate::worker::Worker;
 
 impl Session {
-    /// Executes the commands in `input` and advances `input` past them. Stops early if a command returns anything but
-    /// `Flow::Continue`, or if the reply buffer grows beyond `reply_budget` bytes.
-    pub fn process(&mut self, input: &mut &[u8], w: &mut Worker, reply_budget: usize) -> Flow {
+    /// Gives the worker this client's identity, protocol and reply limit, in place of those of its previous client.
+    #[inline]
+    pub(super) fn prepare_worker(&self, w: &mut Worker) {
         w.reply.set_proto(self.proto);
         w.reply.library_style = self.library_style;
         w.reply.set_limit(self.engine.reply_limit(&self.client));
         w.serve(&self.client);
+    }
+
+    /// Executes the commands in `input` and advances `input` past them. Stops early if a command returns anything but
+    /// `Flow::Continue`, or if the reply buffer grows beyond `reply_budget` bytes.
+    pub fn process(&mut self, input: &mut &[u8], w: &mut Worker, reply_budget: usize) -> Flow {
+        self.prepare_worker(w);
         let mut decoder = std::mem::take(&mut self.decoder);
         let mut scratch = std::mem::take(&mut w.scratch);
         let flow = loop {

@@ -472,7 +472,13 @@ impl Future for Connection {
     type Output = ();
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        let polled = this.poll_all(cx);
+        let polled = loop {
+            let polled = this.poll_all(cx);
+            // An evicted client must free its buffers before other connections fill theirs.
+            if polled.is_ready() || !this.session.client.is_killed() {
+                break polled;
+            }
+        };
         if polled.is_ready() {
             if let Waiting::Keys { waiter, .. } = &this.waiting {
                 blocking::cancel(&this.session.engine, waiter);

@@ -131,6 +131,7 @@ impl Connection {
             self.session.note_input(self.backlog.len() - self.taken);
             w.end_batch();
         });
+        self.note_memory();
         if matches!(
             self.waiting,
             Waiting::Retry {
@@ -144,7 +145,7 @@ impl Connection {
         } else {
             cx.waker().wake_by_ref();
         }
-        matches!(self.waiting, Waiting::Nothing) && !self.closing
+        matches!(self.waiting, Waiting::Nothing) && !self.closing && !self.session.client.is_killed()
     }
 }
 
