@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use holdfast_tests::ask::number;
 use holdfast_tests::client::Client;
 use holdfast_tests::large_commands::{Contained, Layout, Plan};
-use holdfast_tests::reply::encode_command;
+use holdfast_tests::reply::{Reply, encode_command};
 use holdfast_tests::wait::wait_until;
 
 /// Checks that a request is refused with an error that contains `limit`, and that the data and the servers are intact.
@@ -470,4 +470,32 @@ fn replies_to_commands_that_have_waited_stay_within_a_container() -> Result<()> 
         let _may_be_disconnected = client.receive();
     }
     servers.assert_unharmed()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn copies_for_the_blocked_readers_of_a_stream_stay_within_a_container() -> Result<()> {
+    for read in [
+        "XREAD BLOCK 0 STREAMS s $",
+        "XREADGROUP GROUP # c BLOCK 0 STREAMS s >",
+    ] {
+        let servers = Contained::start(Layout::Single)?;
+        let admin = &mut servers.connect()?;
+        for group in 0..100 {
+            run(
+                admin,
+                &words(&format!("XGROUP CREATE s {group} $ MKSTREAM"), "", 0),
+            )?;
+        }
+        let clients = waiting_clients(&servers, |number| read.replace('#', &number.to_string()))?;
+        run(admin, &words("XADD s * f", &"x".repeat(8_000_000), 1))?;
+        for (group, mut client) in clients.into_iter().enumerate() {
+            if client.receive().is_ok_and(|reply| reply.is_error()) {
+                let pending = admin.command(&format!("XPENDING s {group} - + 1"))?;
+                ensure!(pending == Reply::Array(Vec::new()), "{pending:?}");
+            }
+        }
+        servers.assert_unharmed()?;
+    }
+    Ok(())
 }

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use holdfast_base_memory::request;
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::Outcome;
 use holdfast_commands::spec::Flags;
@@ -203,13 +204,14 @@ fn serve(
             false => ServeOutcome::Over,
         };
     }
-    if let Err(denial) = admit(
+    let admitted = admit(
         Moment::Locked(locked),
         Requester::Blocked(waiter),
         w,
         waiter.entry,
         &frame,
-    ) {
+    );
+    if let Err(denial) = admitted.and_then(|()| check_room(kind)) {
         if let Some(wait) = denial.wait(&w.engine) {
             // The key is served again when the hold ends. A command that waits for the same hold could be faster.
             if wait.reason == WaitReason::Hold && waiter.entry.is(Flags::WRITE) {
@@ -246,7 +248,12 @@ fn serve(
     };
     // Build the waiter's reply in a separate buffer, because `w.reply` holds the reply to the command that changed the
     // key.
-    let reply = Reply::new(Vec::new(), waiter.proto);
+    let mut reply = Reply::new(Vec::new(), waiter.proto);
+    if let Some(max_bytes) = w.reply.max_measured_bytes()
+        && !waiter.entry.is(Flags::WRITE)
+    {
+        reply.measure(max_bytes);
+    }
     let issuer = Issuer {
         client: Some(Arc::clone(&waiter.client)),
         client_id: waiter.client.id,
@@ -277,6 +284,15 @@ fn serve(
         inner.as_bytes(),
     );
     ServeOutcome::Over
+}
+
+/// Checks that the replies so far have left room for one more. Each reader of a stream gets its own copy of an entry,
+/// whereas a pop frees what it returns.
+fn check_room(kind: Option<Kind>) -> Result<(), Denial> {
+    if kind == Some(Kind::Stream) {
+        request::check(0).map_err(|refused| refused.to_string())?;
+    }
+    Ok(())
 }
 
 /// Returns the type of a key's value. The key's stripe must be locked.
