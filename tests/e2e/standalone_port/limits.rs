@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use holdfast_tests::ask::number;
+use holdfast_tests::cgroup::Cgroup;
 use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -91,6 +92,26 @@ fn the_limits_of_the_owner_give_clear_errors() -> Result<()> {
         &mut cluster.connect_standalone(1)?,
         &[("GET a", "-ERR max number of clients reached")],
     )
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_client_learns_why_the_owner_has_disconnected_it() -> Result<()> {
+    let cgroup = Cgroup::new()?;
+    cgroup.limit_memory(200 << 20)?;
+    let mut setup = Setup::standalone(1, 1);
+    setup.wrappers = vec![cgroup.wrapper()];
+    let cluster = Cluster::start(setup)?;
+    let (owner, value) = (&mut own_port(&cluster, 0)?, "x".repeat(40 << 20));
+    for (limit, error) in [
+        ("512mb", "more than the clients' share"),
+        ("1mb", "invalid bulk length"),
+    ] {
+        owner.text(&["CONFIG", "SET", "proto-max-bulk-len", limit])?;
+        let reply = cluster.connect_standalone(1)?.call(&["SET", "a", &value])?;
+        assert!(format!("{reply:?}").contains(error), "{reply:?}");
+    }
+    Ok(())
 }
 
 #[test]

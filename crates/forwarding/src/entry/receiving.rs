@@ -24,6 +24,8 @@ use crate::wire::{Blocked, DISCONNECT, MIN_STREAMED_BYTES, ROLE_CHANGED, Refused
 /// A request fails when this many links were lost with it, because it may be what ends their servers. A link that
 /// this node closes after a change of roles does not count.
 const MAX_LOSSES: u8 = 3;
+/// Maximum length of the error with which a guest ends.
+const MAX_ERROR_BYTES: usize = 1 << 10;
 
 /// The result of looking at one guest's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,10 +95,7 @@ impl Entry {
             Poll::Ready(1..) => Step::Incomplete,
             Poll::Ready(0) if guest.streamed_bytes > 0 => Step::Closed,
             Poll::Ready(0) => match guest.channel.close_reason().strip_prefix(DISCONNECT) {
-                Some(error) => {
-                    out.extend_from_slice(error);
-                    Step::Closed
-                }
+                Some(error) => self.close_with_error(at, error, out),
                 None => {
                     self.lose_guest(at, session);
                     Step::Lost
@@ -134,11 +133,12 @@ impl Entry {
             return Step::Incomplete;
         };
         let Some((message, len)) = Message::parse(*header) else {
-            // The guest's decoder has rejected a command, and its error has no header.
-            out.extend_from_slice(
-                b"-ERR Protocol error: the node that owns the data has lower limits for requests\r\n",
-            );
-            return Step::Closed;
+            // The last reply to a guest that is evicted, or whose command cannot be decoded, has no header.
+            return match self.guests[at].input.unread() {
+                error @ [b'-', .., b'\n'] => self.close_with_error(at, error, out),
+                [b'-', rest @ ..] if rest.len() < MAX_ERROR_BYTES => Step::Incomplete,
+                _ => Step::Closed,
+            };
         };
         let number = guest.sent.numbers.front().copied();
         let is_head = number == Some(self.queue.numbers().start);
@@ -182,6 +182,17 @@ impl Entry {
         input.consume(Message::HEADER_BYTES + len);
         self.guests[at].input = input;
         if is_valid { Step::Handled } else { Step::Closed }
+    }
+
+    /// Ends the connection because the guest with index `at` has ended with `error`. The client would take the error for the
+    /// reply to its oldest request, so it gets none if that request may have run elsewhere.
+    fn close_with_error(&self, at: usize, error: &[u8], out: &mut Vec<u8>) -> Step {
+        let is_refused =
+            |head: &Request| head.stage == Stage::Sent(self.guests[at].id) && head.in_doubt_at().is_none();
+        if self.queue.head().is_none_or(is_refused) {
+            out.extend_from_slice(error);
+        }
+        Step::Closed
     }
 
     /// Passes on the next piece of a large reply.

@@ -177,6 +177,7 @@ impl Connection {
                 } else if self.session.client.is_killed_for_memory()
                     && self.pending() == 0
                     && !self.owes_replies()
+                    && !self.waiting.may_have_effect()
                 {
                     self.out.buffer().extend_from_slice(TOO_MUCH_MEMORY);
                     self.out.settle();

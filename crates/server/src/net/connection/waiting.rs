@@ -36,6 +36,15 @@ pub(super) enum Waiting {
 }
 
 impl Waiting {
+    /// Returns `true` if another thread or node may complete the command, whatever becomes of this connection.
+    pub(super) fn may_have_effect(&self) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Keys { .. } => true,
+            Self::Retry { reason, .. } => *reason == WaitReason::Relay,
+        }
+    }
+
     /// Returns `true` if the awaited reply need not pass the reply gate. See [`crate::commands::cluster::is_repair`].
     pub(super) fn is_for_repair(&self) -> bool {
         matches!(self, Self::Keys { waiter, .. } if crate::commands::cluster::is_repair(waiter.entry.spec))
