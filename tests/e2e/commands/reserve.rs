@@ -499,3 +499,24 @@ fn copies_for_the_blocked_readers_of_a_stream_stay_within_a_container() -> Resul
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn results_of_time_series_over_shards_stay_within_a_container() -> Result<()> {
+    let servers = Contained::start(Layout::Shards)?;
+    let admin = &mut servers.connect()?;
+    for number in 0..40 {
+        let create = format!("TS.CREATE {{b}}{number} LABELS kind all text");
+        run(admin, &words(&create, &"x".repeat(50_000), 1))?;
+    }
+    let query = "TS.MRANGE - + WITHLABELS FILTER kind=all";
+    run(admin, &words(query, "", 0))?;
+    let mut clients = (0..300).map(|_| servers.connect()).collect::<Result<Vec<_>>>()?;
+    for client in &mut clients {
+        client.send_raw(format!("{query}\r\n").as_bytes())?;
+    }
+    for mut client in clients {
+        let _may_be_disconnected = client.receive();
+    }
+    servers.assert_unharmed()
+}

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_base_memory::{allocated, request};
 use holdfast_engine::Engine;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
 use holdfast_resp::Reply;
@@ -54,7 +55,8 @@ impl SearchService {
                 .ask_primaries(task, AskTerms::default(), Some(client))
                 .await?;
             let merged = holdfast_base_threads::blocking(move || {
-                merge(results.parts, &mut reply).map(|()| reply.into_inner())
+                merge(results.parts, &mut reply)?;
+                keep_if_room(reply.into_inner()).map_err(ServerError)
             });
             let panicked = |_| ServerError::new("ERR internal error in a query; see the server log");
             merged.await.map_err(panicked)?
@@ -66,6 +68,15 @@ impl SearchService {
             .scanner
             .get()
             .ok_or("LOADING A node of the cluster is starting")?;
-        scanner(&self.engine, request, scope)
+        scanner(&self.engine, request, scope).and_then(keep_if_room)
     }
+}
+
+/// Returns `result` if the reserve has room for its next copy. The limit of a command ends with the work, and any number of
+/// results may then wait for other nodes or for their clients.
+fn keep_if_room(result: Vec<u8>) -> Result<Vec<u8>, String> {
+    request::begin();
+    let checked = request::refusable(true, || request::checkpoint_before(result.len()));
+    allocated::publish();
+    checked.map(|()| result).map_err(|refused| refused.to_string())
 }
