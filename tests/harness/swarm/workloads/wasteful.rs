@@ -19,6 +19,8 @@ const CONNECTIONS: [usize; 4] = [1, 1, 20, 50];
 const WIDE_REQUEST: (usize, usize) = (5000, 100_000);
 const STRING_BYTES: usize = 500_000;
 const INDEX: &str = "wasteful";
+/// The start of a request that waits for one large entry.
+const BLOCKING_READ: &str = "XREAD BLOCK 0 STREAMS";
 const ELEMENTS: usize = 500;
 /// For each type: its name, and the command that adds element number `$N` with the text `$V`.
 const TYPES: [(&str, &str); 5] = [
@@ -67,7 +69,19 @@ impl Wasteful {
             if session.shared.has("one-address") { 0 } else { 1 },
             "wasteful:other",
         );
-        Ok(match session.rng.random_range(0..11) {
+        Ok(match session.rng.random_range(0..13) {
+            // This counts as a write, so pauses and throttling make all connections wait and then resume together.
+            11 => [
+                vec![command("MULTI")],
+                vec![command(&format!("GETEX {}", large("string"))); repetitions],
+                vec![command("EXEC")],
+            ]
+            .concat(),
+            12 => vec![command(&format!(
+                "{BLOCKING_READ}{}{}",
+                format!(" {}", large("feed")).repeat(repetitions),
+                " $".repeat(repetitions)
+            ))],
             7 => {
                 let script = format!(
                     "local t = {{redis.call('GET', KEYS[1])}} for i = 1, {repetitions} do t[i] = redis.call('GET', KEYS[2]) .. i end return t"
@@ -211,6 +225,11 @@ impl Workload for Wasteful {
             let mut connections = Vec::from_iter((0..count).map_while(|_| session.open(&key)));
             for connection in &mut connections {
                 let _may_be_closed = connection.send_unchecked(&request);
+            }
+            if request[0].starts_with(&command(BLOCKING_READ)) && session.pause(100) {
+                let feed = large("feed");
+                let add = format!("XADD {feed} MAXLEN 1 * field {}", filler(0, STRING_BYTES));
+                session.try_call(&feed, &[command(&add), command(&format!("DEL {feed}"))]);
             }
             std::thread::sleep(std::time::Duration::from_millis(700));
         }
