@@ -286,10 +286,10 @@ fn serve(
     ServeOutcome::Over
 }
 
-/// Checks that the replies so far have left room for one more. Each reader of a stream gets its own copy of an entry,
-/// whereas a pop frees what it returns.
+/// Checks that the replies so far have left room for one more. Each reader of a stream or a time series gets its
+/// own copy, whereas a pop frees what it returns.
 fn check_room(kind: Option<Kind>) -> Result<(), Denial> {
-    if kind == Some(Kind::Stream) {
+    if matches!(kind, Some(Kind::Stream | Kind::Extension(_))) {
         request::check(0).map_err(|refused| refused.to_string())?;
     }
     Ok(())
