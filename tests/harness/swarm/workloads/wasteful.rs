@@ -226,10 +226,14 @@ impl Workload for Wasteful {
             for connection in &mut connections {
                 let _may_be_closed = connection.send_unchecked(&request);
             }
-            if request[0].starts_with(&command(BLOCKING_READ)) && session.pause(100) {
+            if request[0].starts_with(&command(BLOCKING_READ))
+                && session.pause(100)
+                && let Some(mut writer) = session.open(&key)
+            {
                 let feed = large("feed");
                 let add = format!("XADD {feed} MAXLEN 1 * field {}", filler(0, STRING_BYTES));
-                session.try_call(&feed, &[command(&add), command(&format!("DEL {feed}"))]);
+                let _may_be_closed = writer.send_unchecked(&[command(&add), command(&format!("DEL {feed}"))]);
+                connections.push(writer);
             }
             std::thread::sleep(std::time::Duration::from_millis(700));
         }
