@@ -187,9 +187,11 @@ impl Entry {
     /// Ends the connection because the guest with index `at` has ended with `error`. The client would take the error for the
     /// reply to its oldest request, so it gets none if that request may have run elsewhere.
     fn close_with_error(&self, at: usize, error: &[u8], out: &mut Vec<u8>) -> Step {
-        let is_refused =
-            |head: &Request| head.stage == Stage::Sent(self.guests[at].id) && head.in_doubt_at().is_none();
-        if self.queue.head().is_none_or(is_refused) {
+        let has_no_effect = |head: &Request| {
+            let is_elsewhere = matches!(head.stage, Stage::Sent(other) if other != self.guests[at].id);
+            head.is_part_of_read || (!is_elsewhere && head.in_doubt_at().is_none())
+        };
+        if self.queue.head().is_none_or(has_no_effect) {
             out.extend_from_slice(error);
         }
         Step::Closed
