@@ -489,6 +489,8 @@ fn copies_for_the_blocked_readers_of_a_stream_stay_within_a_container() -> Resul
         }
         let clients = waiting_clients(&servers, |number| read.replace('#', &number.to_string()))?;
         run(admin, &words("XADD s * f", &"x".repeat(8_000_000), 1))?;
+        // The writer is as large as the readers, so it may be evicted with them.
+        let admin = &mut servers.connect()?;
         for (group, mut client) in clients.into_iter().enumerate() {
             if client.receive().is_ok_and(|reply| reply.is_error()) {
                 let pending = admin.command(&format!("XPENDING s {group} - + 1"))?;
