@@ -213,3 +213,26 @@ fn a_denial_is_logged_where_it_happens() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_request_that_waits_too_long_for_an_open_slot_names_it() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(2, 0))?;
+    expect(&mut cluster.connect_standalone(0)?, &[("SET b 1", "+OK")])?;
+    for (node, mark) in [(1, "IMPORTING"), (0, "MIGRATING")] {
+        let command = format!("CLUSTER SETSLOT 3300 {mark} {}", cluster.id(1 - node));
+        expect(&mut own_port(&cluster, node)?, &[(&command, "+OK")])?;
+    }
+    for node in 0..2 {
+        expect(
+            &mut own_port(&cluster, node)?,
+            &[("CONFIG SET cluster-node-timeout 2000", "+OK")],
+        )?;
+        let steps = [
+            ("DEL b {b}missing", "-TRYAGAIN Slot 3300 is being moved"),
+            ("EXISTS b", ":1"),
+        ];
+        expect(&mut cluster.connect_standalone(node)?, &steps)?;
+    }
+    Ok(())
+}

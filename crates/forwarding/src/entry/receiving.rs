@@ -9,17 +9,18 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::NodeGroupId;
+use holdfast_cluster_state::state::View;
 use holdfast_engine::client::{Message, flag};
 use holdfast_engine::scripting::cache::sha_of;
 use holdfast_engine::session::relay::RelayProgress;
 use holdfast_engine::session::{Replies, Session};
 use holdfast_engine::worker::Worker;
 
-use super::queue::{Request, Stage};
+use super::queue::{Destination, Request, Stage};
 use super::sending::invalidate_cache;
 use super::{Entry, Pace, RemoteGuest};
-use crate::scripts;
 use crate::wire::{Blocked, DISCONNECT, MIN_STREAMED_BYTES, ROLE_CHANGED, Refused, Stall, UNKNOWN_OUTCOME};
+use crate::{local, scripts};
 
 /// A request fails when this many links were lost with it, because it may be what ends their servers. A link that
 /// this node closes after a change of roles does not count.
@@ -172,7 +173,7 @@ impl Entry {
                 true
             }
             (Message::Refusal, Some(number)) => postcard::from_bytes(content)
-                .map(|refused| self.refused(at, number, refused, session))
+                .map(|refused| self.refused(at, number, refused, session, local::view(w)))
                 .is_ok(),
             (Message::Blocked, Some(number)) => postcard::from_bytes(content)
                 .map(|report| self.blocked(at, number, &report, session))
@@ -271,7 +272,7 @@ impl Entry {
     }
 
     /// Takes back all requests of a guest that has refused the one with `number`.
-    fn refused(&mut self, at: usize, number: u64, refused: Refused, session: &Session) {
+    fn refused(&mut self, at: usize, number: u64, refused: Refused, session: &Session, view: &View) {
         let guest = &mut self.guests[at];
         guest.is_skipping = true;
         while let Some(skipped) = guest.sent.pop() {
@@ -292,7 +293,16 @@ impl Entry {
                 if let Some(rare) = &mut request.rare {
                     rare.referred_to = None;
                 }
-                self.note_outage(session, "a slot is not served");
+                if let Destination::Slot(slot) = request.destination
+                    && view.state.open_slots.contains_key(&slot)
+                {
+                    let error = format!(
+                        "TRYAGAIN Slot {slot} is being moved key by key. Let that finish, or run redis-cli --cluster fix"
+                    );
+                    self.delay_or_fail(session, &error);
+                } else {
+                    self.note_outage(session, "a slot is not served");
+                }
             }
         }
     }

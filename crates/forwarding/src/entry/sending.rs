@@ -70,6 +70,11 @@ impl Entry {
     /// Delays the next attempt to send. After `cluster-node-timeout`, fails the unsent requests instead. `cause` completes
     /// the sentence "The cluster is down: ...".
     pub(super) fn note_outage(&mut self, session: &Session, cause: &str) {
+        self.delay_or_fail(session, &format!("CLUSTERDOWN The cluster is down: {cause}"));
+    }
+
+    /// Like [`Self::note_outage`], with the whole `error`.
+    pub(super) fn delay_or_fail(&mut self, session: &Session, error: &str) {
         let outage = self.outage.get_or_insert_with(|| Outage {
             since: Instant::now(),
             delay: None,
@@ -80,12 +85,11 @@ impl Entry {
             outage.next_delay = MAX_RETRY_DELAY.min(2 * outage.next_delay);
             return;
         }
-        let down = format!("CLUSTERDOWN The cluster is down: {cause}");
         for number in self.queue.numbers() {
             let request = self.queue.get(number);
             if request.stage == Stage::Unsent {
                 let is_unknown = request.may_write && request.in_doubt_at().is_some();
-                self.fail(number, if is_unknown { UNKNOWN_OUTCOME } else { &down });
+                self.fail(number, if is_unknown { UNKNOWN_OUTCOME } else { error });
             }
         }
     }
