@@ -522,3 +522,26 @@ fn results_of_time_series_over_shards_stay_within_a_container() -> Result<()> {
     }
     servers.assert_unharmed()
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_blocked_consumer_gets_a_long_stream_in_parts() -> Result<()> {
+    const READ: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS s >";
+    let servers = Contained::start(Layout::Single)?;
+    let (admin, consumer) = (&mut servers.connect()?, &mut servers.connect()?);
+    let add = words("XADD s * f", &"x".repeat(1_000_000), 1);
+    (0..90).try_for_each(|_| run(admin, &add))?;
+    run(admin, &words("XGROUP CREATE s g $", "", 0))?;
+    consumer.send_raw(format!("{READ}\r\n").as_bytes())?;
+    wait_until("the consumer is blocked", || {
+        Ok(number(admin, "clients", "blocked_clients")? == 1)
+    })?;
+    run(admin, &words("XGROUP SETID s g 0", "", 0))?;
+    run(admin, &add)?;
+    ensure!(!consumer.receive()?.is_error());
+    let pending = "EVAL \"return redis.call('XPENDING', 's', 'g')[1]\" 1 s";
+    while admin.command(pending)?.integer() < Some(91) {
+        run(consumer, &words(READ, "", 0))?;
+    }
+    servers.assert_unharmed()
+}
