@@ -476,11 +476,14 @@ fn replies_to_commands_that_have_waited_stay_within_a_container() -> Result<()> 
 #[ignore = "needs root"]
 fn copies_for_the_blocked_readers_of_a_stream_stay_within_a_container() -> Result<()> {
     for read in [
-        "XREAD BLOCK 0 STREAMS s $",
-        "XREADGROUP GROUP # c BLOCK 0 STREAMS s >",
+        "XREADGROUP GROUP # c BLOCK 0 STREAMS s >".to_owned(),
+        format!("XREAD BLOCK 0 STREAMS{}{}", " s".repeat(100), " $".repeat(100)),
     ] {
         let servers = Contained::start(Layout::Single)?;
         let admin = &mut servers.connect()?;
+        for key in 0..75 {
+            run(admin, &words(&format!("SET {key}"), &"x".repeat(1_000_000), 1))?;
+        }
         for group in 0..100 {
             run(
                 admin,
@@ -514,6 +517,10 @@ fn results_of_time_series_over_shards_stay_within_a_container() -> Result<()> {
     let query = "TS.MRANGE - + WITHLABELS FILTER kind=all";
     run(admin, &words(query, "", 0))?;
     let mut clients = (0..300).map(|_| servers.connect()).collect::<Result<Vec<_>>>()?;
+    // A slow script on the second node makes the results of the first wait.
+    run(admin, &words("CONFIG SET busy-reply-threshold 600000", "", 0))?;
+    let slow = "local from = os.clock() while os.clock() - from < 8 do end";
+    admin.send_raw(format!("EVAL \"{slow}\" 1 a\r\n").as_bytes())?;
     for client in &mut clients {
         client.send_raw(format!("{query}\r\n").as_bytes())?;
     }
