@@ -5,8 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A user of a shared budget may always take this many bytes, so that large users cannot make small ones fail.
+/// A user of a shared budget may take this many bytes, so that large users cannot make small ones fail.
 pub const MIN_SHARE_BYTES: u64 = 1 << 20;
+/// Many small users together may exceed a budget by this many bytes. It is then *overdrawn*.
+const MAX_OVERDRAFT_BYTES: u64 = 8 * MIN_SHARE_BYTES;
+/// What a user of an overdrawn budget may still take, in bytes.
+const OVERDRAWN_SHARE_BYTES: u64 = 16 << 10;
 
 /// A group of charges that share one budget. Clones refer to the same group.
 #[derive(Clone, Debug, Default)]
@@ -92,11 +96,29 @@ impl MemoryBudget {
     /// Checks that `charge`, which belongs to this budget, may grow to `bytes`.
     ///
     /// # Errors
-    /// Fails if `bytes` exceeds both [`MIN_SHARE_BYTES`] and the charge's [`fair_share`].
+    /// Fails if `bytes` exceeds both [`MIN_SHARE_BYTES`] and the charge's [`fair_share`], or if the budget is overdrawn.
     pub fn check(&self, charge: &MemoryCharge, bytes: u64) -> Result<(), ShareExceeded> {
         let others = self.pool.bytes().saturating_sub(charge.bytes());
+        self.check_overdraft(others, bytes)?;
         let share = fair_share(self.limit_bytes, others).max(MIN_SHARE_BYTES);
         (bytes <= share).then_some(()).ok_or(ShareExceeded(share))
+    }
+
+    /// Charges a finished result to this budget, for as long as it waits for its receiver.
+    ///
+    /// # Errors
+    /// Fails if the budget is overdrawn, unless the result is tiny.
+    pub fn keep(&self, result: Vec<u8>) -> Result<ChargedBuffer, ShareExceeded> {
+        self.check_overdraft(self.pool.bytes(), result.len() as u64)?;
+        Ok(self.pool.hold(result))
+    }
+
+    fn check_overdraft(&self, others: u64, bytes: u64) -> Result<(), ShareExceeded> {
+        let is_overdrawn = others.saturating_sub(self.limit_bytes) > MAX_OVERDRAFT_BYTES;
+        match is_overdrawn && bytes > OVERDRAWN_SHARE_BYTES {
+            true => Err(ShareExceeded(OVERDRAWN_SHARE_BYTES)),
+            false => Ok(()),
+        }
     }
 
     /// Appends `data` to `buffer`, which belongs to this budget.
@@ -125,6 +147,20 @@ pub fn fair_share(total: u64, others: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_users_cannot_overdraw_a_budget_without_limit() {
+        let budget = MemoryBudget {
+            pool: MemoryPool::default(),
+            limit_bytes: 10 << 20,
+        };
+        let kept = Vec::from_iter((0..100).map_while(|_| budget.keep(vec![0; 1 << 20]).ok()));
+        assert_eq!(kept.len(), 19);
+        let mut tiny = budget.keep(vec![0; 100]).unwrap();
+        assert!(budget.append(&mut tiny, &vec![0; 100_000]).is_err());
+        drop(kept);
+        assert!(budget.append(&mut tiny, &vec![0; 100_000]).is_ok());
+    }
 
     #[test]
     fn a_charge_counts_in_its_pool_until_it_is_dropped() {

@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_base_memory::{allocated, request};
 use holdfast_engine::Engine;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
 use holdfast_resp::Reply;
 
-use super::tasks::{NodeTask, NodeWork, encode};
+use super::tasks::{NodeTask, NodeWork, encode, keep};
 use super::{AskTerms, NodeScope, reply_later};
 use crate::service::SearchService;
 
@@ -50,13 +49,14 @@ impl SearchService {
             index_id: 0,
             work: NodeWork::Scan(scan),
         });
+        let budget = self.query_budget();
         reply_later(request, |mut reply| async move {
             let results = cluster
                 .ask_primaries(task, AskTerms::default(), Some(client))
                 .await?;
             let merged = holdfast_base_threads::blocking(move || {
                 merge(results.parts, &mut reply)?;
-                keep_if_room(reply.into_inner()).map_err(ServerError)
+                keep(&budget, reply.into_inner()).map_err(ServerError)
             });
             let panicked = |_| ServerError::new("ERR internal error in a query; see the server log");
             merged.await.map_err(panicked)?
@@ -68,15 +68,6 @@ impl SearchService {
             .scanner
             .get()
             .ok_or("LOADING A node of the cluster is starting")?;
-        scanner(&self.engine, request, scope).and_then(keep_if_room)
+        scanner(&self.engine, request, scope)
     }
-}
-
-/// Returns `result` if the reserve has room for its next copy. The limit of a command ends with the work, and any number of
-/// results may then wait for other nodes or for their clients.
-fn keep_if_room(result: Vec<u8>) -> Result<Vec<u8>, String> {
-    request::begin();
-    let checked = request::refusable(true, || request::checkpoint_before(result.len()));
-    allocated::publish();
-    checked.map(|()| result).map_err(|refused| refused.to_string())
 }

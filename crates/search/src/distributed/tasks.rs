@@ -7,6 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base_memory::budget::MemoryBudget;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
 use holdfast_search_index::{HitOrder, QueryDeadline, SearchPlan, SearchStatistics};
@@ -147,6 +148,12 @@ impl NodeWork {
     }
 }
 
+/// Charges `result` to `budget` until it is dropped, or returns the error reply. Results pile up while one node is slow.
+pub(super) fn keep(budget: &MemoryBudget, result: Vec<u8>) -> Result<Bytes, String> {
+    let kept = budget.keep(result).map(Bytes::from_owner);
+    kept.map_err(|exceeded| QueryError::TotalMemory(exceeded.0).to_string())
+}
+
 /// Decodes the results of all primaries.
 pub(super) fn decode_all<T: DeserializeOwned>(results: Vec<Bytes>) -> Result<Vec<T>, QueryError> {
     let decode = |result: Bytes| {
@@ -171,7 +178,7 @@ impl SearchService {
         let task: NodeTask = postcard::from_bytes(task).map_err(invalid)?;
         if let NodeWork::Scan(request) = &task.work {
             let result = self.scan(request, scope).map_err(NodeRefusal::Failed)?;
-            return Ok(Bytes::from_owner(self.query_memory.hold(result)));
+            return keep(&self.query_budget(), result).map_err(NodeRefusal::Failed);
         }
         let catalog = if matches!(task.work, NodeWork::Progress) {
             self.catalog() // a replica that loads its data may hold all stripes
@@ -218,7 +225,7 @@ impl SearchService {
                 encode(&(self.engine.steady_ms() - index.contents.last_used_ms.load(Relaxed)))
             }
         };
-        Ok(Bytes::from_owner(self.query_memory.hold(result)))
+        keep(&self.query_budget(), result).map_err(NodeRefusal::Failed)
     }
 
     /// Parses a forwarded query, or refuses it while it must wait for a build.
