@@ -137,9 +137,8 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         };
         parsed.max_count = parsed.keys.clone().map(most).chain(parsed.max_count).min();
         // The reply to a blocked client cannot be refused, because another client's command produces it.
-        if parsed.block.is_some() && !ctx.is_replaying() {
-            let max_bytes = ctx.limits.command_memory_bytes;
-            parsed.max_size = parsed.max_size.into_iter().chain([max_bytes]).min();
+        if parsed.block.is_some() {
+            parsed.max_size = parsed.max_size.into_iter().chain([ctx.memory_limit()]).min();
         }
     }
     // If a key is given twice, the second read starts where the first has ended.
