@@ -482,7 +482,7 @@ fn copies_for_the_blocked_readers_of_a_stream_stay_within_a_container() -> Resul
         let servers = Contained::start(Layout::Single)?;
         let admin = &mut servers.connect()?;
         for key in 0..75 {
-            run(admin, &words(&format!("SET {key}"), &"x".repeat(1_000_000), 1))?;
+            run(admin, &["SET".into(), key.to_string(), "x".repeat(1_000_000)])?;
         }
         for group in 0..100 {
             run(
@@ -506,8 +506,8 @@ fn copies_for_the_blocked_readers_of_a_stream_stay_within_a_container() -> Resul
 }
 
 #[test]
-#[ignore = "needs root"]
-fn results_of_time_series_over_shards_stay_within_a_container() -> Result<()> {
+#[ignore = "needs root, and an optimized server, which can fill the container while the script runs"]
+fn manual_results_of_time_series_over_shards_stay_within_a_container() -> Result<()> {
     let servers = Contained::start(Layout::Shards)?;
     let admin = &mut servers.connect()?;
     for number in 0..40 {
