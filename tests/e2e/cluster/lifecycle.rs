@@ -119,7 +119,7 @@ impl Follower {
 }
 
 #[test]
-fn manual_failover_under_load_loses_nothing() -> Result<()> {
+fn a_planned_failover_under_load_loses_nothing() -> Result<()> {
     let nodes = start_shard(2, 10_000, &[])?;
     let writers = [0, 1].map(|number| {
         let mut client = Follower::new(&nodes);
