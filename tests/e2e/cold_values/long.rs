@@ -78,9 +78,9 @@ fn hot_and_cold() -> Result<[(Server, Client); 2]> {
 
 #[test]
 fn random_commands_give_the_same_replies_with_every_node_on_disk() -> Result<()> {
-    let [(_hot_server, mut hot), (_cold_server, mut cold)] = hot_and_cold()?;
+    let [(_hot_server, mut hot), (cold_server, mut cold)] = hot_and_cold()?;
     let rounds = std::env::var("COLD_NODE_COMMANDS").map_or(Ok(6000), |text| text.parse())?;
-    let seed = rand::random();
+    let seed = std::env::var("COLD_NODE_SEED").map_or(Ok(rand::random()), |text| text.parse())?;
     let (mut rng, mut last_id) = (SmallRng::seed_from_u64(seed), 0);
     let templates: Vec<_> = LIST_COMMANDS
         .split(';')
@@ -92,7 +92,7 @@ fn random_commands_give_the_same_replies_with_every_node_on_disk() -> Result<()>
             &mut last_id,
             &mut rng,
         );
-        let context = || format!("seed {seed}, command {round}: {line}");
+        let context = || format!("seed {seed}, command {round}: {line}\n{}", cold_server.log());
         let (expected, reply) = (hot.command(&line)?, cold.command(&line).with_context(context)?);
         // Cold neighbours are not merged, so a list may be divided differently. CLAIM reports times.
         match line.starts_with("DUMP") || line.starts_with("OBJECT") || line.contains(" CLAIM ") {
@@ -105,6 +105,21 @@ fn random_commands_give_the_same_replies_with_every_node_on_disk() -> Result<()>
     assert_eq!(ask::digest(&mut cold)?, digest);
     cold.text(&["DEBUG", "RELOAD"])?;
     assert_eq!(ask::digest(&mut cold)?, digest);
+    Ok(())
+}
+
+#[test]
+fn an_id_may_belong_to_a_node_that_the_same_command_has_emptied() -> Result<()> {
+    let [(_hot_server, mut hot), (_cold_server, mut cold)] = hot_and_cold()?;
+    for delete in ["XDEL s", "XDELEX s IDS 9", "XACKDEL s g IDS 9"] {
+        let mut lines = Vec::from_iter((1..=20).map(|id| format!("XADD s {id} f v")));
+        lines.extend(["XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"].map(String::from));
+        lines.push(format!("{delete} 9 10 11 12 13 14 15 16 16"));
+        lines.extend(["XRANGE s - +", "DEL s"].map(String::from));
+        for line in lines {
+            assert_eq!(cold.command(&line)?, hot.command(&line)?, "{line}");
+        }
+    }
     Ok(())
 }
 

@@ -76,7 +76,19 @@ impl Stream {
 
     /// Names the nodes for deleting `ids`.
     pub fn need_removal(&self, ids: &[StreamId], needed: &mut NeededNodes<'_>) {
-        ids.iter().for_each(|id| _ = self.need_entry(*id, needed));
+        for id in ids {
+            let mut nodes = self.0.nodes.range(..=*id).rev();
+            let Some((first, node)) = nodes.next() else {
+                continue;
+            };
+            needed.add(info((first, node)));
+            // A node goes with its last entry. A later id is then looked up in the node before it.
+            if node.counts().live < ids.len() as u64
+                && let Some(previous) = nodes.next()
+            {
+                needed.add(info(previous));
+            }
+        }
         if ids.contains(&self.0.first_id) {
             need_count(self.0.nodes.iter(), true, ids.len() + 1, needed);
         }
