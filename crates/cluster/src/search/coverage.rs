@@ -96,7 +96,11 @@ pub(super) fn may_have_moved(answers: &[SlotCoverage], elapsed: Duration) -> boo
     // Add a 10% margin, because the nodes' clocks may run at slightly different rates (ADR 0019).
     let elapsed = elapsed + elapsed / 10;
     let has_moved = |answer: &SlotCoverage| answer.since_last_move.is_some_and(|since| since <= elapsed);
-    answers.iter().any(|answer| answer.imports || has_moved(answer))
+    // The source may be the last to learn that a slot is closed. It then answers for a slot whose keys have left.
+    let has_open_slot = |answer: &SlotCoverage| answer.imports || !answer.targets.is_empty();
+    answers
+        .iter()
+        .any(|answer| has_open_slot(answer) || has_moved(answer))
 }
 
 /// Returns the slots whose keys this primary includes in its answer, and a summary of them for the coordinating node.
@@ -261,5 +265,18 @@ mod tests {
         let check = |one| KeyHolders::of(&partial).check(&[answer(1, one), answer(2, &partial)]);
         assert_eq!(check(&partial), Ok(()));
         assert_eq!(check(&full), Err(CoverageError::ViewsDiffer));
+    }
+
+    #[test]
+    fn keys_may_have_moved_if_only_the_source_sees_an_open_slot() {
+        let source = SlotCoverage {
+            targets: vec![1],
+            since_last_move: Some(Duration::from_secs(1)),
+            ..SlotCoverage::default()
+        };
+        assert!(may_have_moved(
+            &[source, SlotCoverage::default()],
+            Duration::from_millis(1)
+        ));
     }
 }
