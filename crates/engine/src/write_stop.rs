@@ -38,7 +38,8 @@ pub enum StopCause {
     Backup,
     /// This primary's append-only file is from before a full sync, so a restart would lose new writes.
     OutdatedAof,
-    /// These slots are getting another owner. Writes to other slots continue.
+    /// These slots, or some of their keys, are getting another owner. Writes to other slots continue, except for
+    /// transactions with a script.
     Handoff(SlotSet),
 }
 

@@ -259,7 +259,13 @@ pub fn queue(
         .iter()
         .filter(|(entry, _)| !entry.spec.keys.is_empty())
         .filter_map(|(entry, owned)| Some((*entry, owned.frame()?)));
-    decide(session, w, locked, commands, None, RoutedFor::Transaction).map(drop)
+    decide(session, w, locked, commands, None, RoutedFor::Transaction)?;
+    // A script may write to any slot, and cannot wait in the middle of a transaction.
+    let is_writing_script = |entry: &CommandEntry| runs_script(entry) && entry.may_replicate();
+    if w.engine.write_stops.has_handoff() && queue.iter().any(|(entry, _)| is_writing_script(entry)) {
+        return Err(Redirect::Wait);
+    }
+    Ok(())
 }
 
 /// Returns `true` if a transaction has a script that may use keys of other nodes. It first runs here, and is undone if that
