@@ -312,9 +312,9 @@ fn source_demoted_during_migrate_deletes_nothing() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
-    let nodes = Cluster::without_slots(2, &[])?;
+/// Starts two nodes. The first one has the key `lock`, whose slot is migrating. Returns that slot too.
+fn cluster_with_migrating_key() -> Result<(Cluster, String)> {
+    let nodes = Cluster::without_slots(2, &[("cluster-slot-migration-write-pause-timeout", "600000")])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     wait_until("the cluster serves", || {
         Ok(nodes[0]
@@ -325,6 +325,82 @@ fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
     let slot = slot.integer().context("a slot")?.to_string();
     let target = nodes[1].text(&["CLUSTER", "MYID"])?;
     nodes[0].text(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target])?;
+    Ok((nodes, slot))
+}
+
+/// Sends MIGRATE for `lock`, and changes that key during two transfers. The target has not answered the third one.
+fn migrate_hot_key(mover: &mut Client, writer: &mut Client) -> Result<FakeTarget> {
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
+    mover.send(&["MIGRATE", "127.0.0.1", &port, "lock", "0", "600000"])?;
+    fake_target.greet()?;
+    for value in ["first", "second"] {
+        fake_target.command()?;
+        assert_eq!(writer.call(&["SET", "lock", value])?, Reply::ok());
+        fake_target.answer("+OK")?;
+    }
+    assert!(fake_target.command()?[3].contains("second"));
+    Ok(fake_target)
+}
+
+/// Sends a command that would change `lock` after [`migrate_hot_key`], and checks that it waits.
+fn send_paused_write(writer: &mut Client, other: &mut Client, words: &[&str]) -> Result<()> {
+    writer.send(words)?;
+    wait_until("the write has arrived", || {
+        Ok(text(other, "CLIENT LIST")?.contains(&format!("cmd={}", words[0])))
+    })?;
+    assert_eq!(text(other, "GET lock")?, "\"second\"");
+    Ok(())
+}
+
+#[test]
+fn writers_of_a_hot_key_wait_until_it_has_moved() -> Result<()> {
+    let (nodes, slot) = cluster_with_migrating_key()?;
+    let (mut mover, mut writer, mut other) = (nodes[0].connect()?, nodes[0].connect()?, nodes[0].connect()?);
+    let mut fake_target = migrate_hot_key(&mut mover, &mut writer)?;
+    send_paused_write(&mut writer, &mut other, &["append", "lock", "!"])?;
+    assert_eq!(other.command("SET unrelated 1")?, Reply::ok());
+    fake_target.answer("+OK")?;
+    assert_eq!(mover.receive()?, Reply::ok());
+    let reply = writer.receive()?.lines().join(" ");
+    assert!(reply.contains(&format!("ASK {slot} ")), "{reply}");
+    Ok(())
+}
+
+#[test]
+fn writers_of_a_hot_key_resume_if_the_target_hangs() -> Result<()> {
+    let (nodes, _) = cluster_with_migrating_key()?;
+    let (mut mover, mut writer) = (nodes[0].connect()?, nodes[0].connect()?);
+    writer.command("CONFIG SET cluster-slot-migration-write-pause-timeout 50")?;
+    let mut fake_target = migrate_hot_key(&mut mover, &mut writer)?;
+    assert_eq!(writer.command("SET lock third")?, Reply::ok());
+    fake_target.answer("+OK")?;
+    assert!(fake_target.command()?[3].contains("third"));
+    fake_target.answer("+OK")?;
+    assert_eq!(mover.receive()?, Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn a_transaction_whose_script_does_not_declare_a_hot_key_waits_as_a_whole() -> Result<()> {
+    let (nodes, _) = cluster_with_migrating_key()?;
+    let (mut mover, mut writer, mut other) = (nodes[0].connect()?, nodes[0].connect()?, nodes[0].connect()?);
+    let fake_target = migrate_hot_key(&mut mover, &mut writer)?;
+    writer.command("MULTI")?;
+    let script = "redis.call('set', 'unrelated', 1) return redis.call('append', 'lock', '!')";
+    writer.call(&["EVAL", script, "0"])?;
+    send_paused_write(&mut writer, &mut other, &["exec"])?;
+    assert_eq!(text(&mut other, "GET unrelated")?, "(nil)");
+    drop(fake_target);
+    assert!(mover.receive()?.is_error());
+    writer.receive()?;
+    assert_eq!(text(&mut other, "GET lock")?, "\"second!\"");
+    Ok(())
+}
+
+#[test]
+fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
+    let (nodes, slot) = cluster_with_migrating_key()?;
     let (mut mover, mut other) = (nodes[0].connect()?, nodes[0].connect()?);
     let mut fake_target = FakeTarget::new()?;
     let port = fake_target.port()?.to_string();

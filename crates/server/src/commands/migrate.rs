@@ -5,7 +5,8 @@
 //!
 //! The keys are serialized while their stripes are locked. Clients can still use the keys on this server during the
 //! transfer, even if the slot is migrating. If a key is modified during the transfer, it is sent again. If a key is
-//! deleted during the transfer, it is also deleted on the target. No acknowledged write is lost.
+//! deleted during the transfer, it is also deleted on the target. No acknowledged write is lost. If a key of a migrating
+//! slot keeps changing, the writes to that slot wait until it has moved.
 //!
 //! A key that moves to another node of the cluster is deleted only once the replicas of that node have it too.
 
@@ -13,6 +14,7 @@ mod kept;
 mod target;
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +22,7 @@ use futures_util::future::OptionFuture;
 use holdfast_base_net::bind;
 use holdfast_cluster::migration::by_key;
 use holdfast_cluster::{Cluster, KeyMoves};
+use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::{DropRefusal, Route};
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
@@ -32,6 +35,7 @@ use holdfast_engine::execute::{self, Change, ChangeKind};
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_engine::{Engine, READONLY};
 use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
@@ -117,6 +121,8 @@ const MIGRATE: ServerCommand = ServerCommand {
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of times that a key is sent. A key is sent again whenever it changed during the previous transfer.
 const MAX_SEND_ROUNDS: usize = 16;
+/// Number of times that a key is sent before the writes to its slot are paused.
+const UNPAUSED_ROUNDS: usize = 2;
 
 /// The parsed MIGRATE request.
 #[derive(Clone, Debug)]
@@ -466,6 +472,10 @@ struct BackgroundMigrate {
     plan: MigrateRequest,
     /// Serialized keys that the target has not confirmed yet. Unless COPY was given, they are marked as being migrated.
     dumps: Vec<DumpedKey>,
+    /// Number of rounds of sending that have ended.
+    rounds: usize,
+    /// Pauses the writes to the keys' slot, at most until the deadline.
+    pause: Option<(WriteStop, Instant)>,
 }
 
 impl BackgroundMigrate {
@@ -474,6 +484,8 @@ impl BackgroundMigrate {
             server: Arc::clone(&server),
             plan,
             dumps: Vec::new(),
+            rounds: 0,
+            pause: None,
         };
         let mut locked = server
             .engine
@@ -492,6 +504,34 @@ impl BackgroundMigrate {
             let stripe = stripe_of(&self.server.engine.keyspace, &dump.key);
             locked.stripe(stripe).begin_transfer(self.plan.from_db, &dump.key);
         }
+        if self.rounds == UNPAUSED_ROUNDS && !self.dumps.is_empty() {
+            self.pause = self.pause_writes();
+        }
+    }
+
+    /// Pauses the writes to the keys' slot, if it is migrating. Other writers would not follow a key to its target, but create
+    /// it here again. The slot's stripe must be locked, so that no write is running.
+    fn pause_writes(&self) -> Option<(WriteStop, Instant)> {
+        let (engine, (_, slot)) = (&self.server.engine, self.plan.source_slot()?);
+        let view = engine.routing.get()?.view();
+        let is_migrating = matches!(view.route(slot), Route::Mine { migrating_to } if migrating_to.is_some());
+        is_migrating.then(|| {
+            let stop = WriteStop::paused(engine, StopCause::Handoff(SlotSet::from_iter([slot])));
+            let limit = engine.config.cluster_slot_migration_write_pause_timeout();
+            (stop, Instant::now() + limit)
+        })
+    }
+
+    /// Sends the serialized keys. Writes resume meanwhile if their pause reaches its deadline.
+    async fn send_round(&mut self, target: &mut MigrateTarget, replace: bool, replicas: usize) -> Sent {
+        let mut sending = pin!(send(target, &self.dumps, replace, replicas));
+        if let Some((_, deadline)) = self.pause
+            && let Ok(sent) = tokio::time::timeout_at(deadline.into(), &mut sending).await
+        {
+            return sent;
+        }
+        self.pause = None;
+        sending.await
     }
 
     async fn run(mut self) -> Result<(), MigrateError> {
@@ -513,16 +553,21 @@ impl BackgroundMigrate {
     async fn transfer_keys(&mut self, target: &mut MigrateTarget) -> Result<(), MigrateError> {
         let (mut replace, mut refused) = (self.plan.replace, None);
         let replicas = self.plan.required_replicas()?;
-        for round in 0..MAX_SEND_ROUNDS {
+        while self.rounds < MAX_SEND_ROUNDS {
             let began = Instant::now();
-            let mut sent = send(target, &self.dumps, replace, replicas).await;
+            let mut sent = self.send_round(target, replace, replicas).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
-            if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.time_limit {
+            if self.rounds == 0
+                && is_lost
+                && target.is_old()
+                && began.elapsed() < self.plan.address.time_limit
+            {
                 // Reconnect and retry. The failed connection came from the cache, and the target has probably closed it
                 // since its last use.
                 *target = MigrateTarget::open(&self.plan.address).await?;
-                sent = send(target, &self.dumps, replace, replicas).await;
+                sent = self.send_round(target, replace, replicas).await;
             }
+            self.rounds += 1;
             self.settle(&sent.arrived)?;
             refused = refused.or(sent.refused);
             if self.dumps.is_empty() || sent.ended.is_err() {
@@ -535,6 +580,7 @@ impl BackgroundMigrate {
         }
         // Give up, because the keys keep changing. They stay on this server, so delete their stale copies on the
         // target.
+        self.pause = None;
         self.dumps.iter_mut().for_each(|dump| dump.payload = None);
         let sent = send(target, &self.dumps, replace, 0).await;
         let failed = refused.or(sent.refused).or(sent.ended.err());
@@ -619,7 +665,7 @@ enum MigrateError {
     Unreadable(#[from] WarmError),
     #[error("NOREPLICAS The keys stay here, because {0}. Start or forget those replicas, and try again")]
     Unprotected(#[from] DropRefusal),
-    #[error("ERR keys keep changing while they are sent; they stay here")]
+    #[error("ERR keys keep changing while they are sent; they stay here. Stop their writers, and try again")]
     KeysKeepChanging,
     #[error("ERR another MIGRATE is sending one of the keys")]
     Travels,
