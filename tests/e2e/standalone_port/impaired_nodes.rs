@@ -107,6 +107,21 @@ fn clients_do_not_notice_a_busy_paused_or_full_replica() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn clients_do_not_notice_a_busy_spare() -> Result<()> {
+    let setup = Setup {
+        spares: 1,
+        ..Setup::standalone(1, 1)
+    };
+    let cluster = Cluster::start(setup.directive("busy-reply-threshold", "100"))?;
+    let (spare, script) = (&mut own_port(&cluster, 2)?, &mut own_port(&cluster, 2)?);
+    script.send(&["EVAL", "while true do end", "0"])?;
+    wait_until("the spare is busy", || Ok(spare.command("PING")?.is_error()))?;
+    expect_service(&cluster, &[PRIMARY, 2])?;
+    expect(spare, &[("SCRIPT FLUSH", "-BUSY"), ("SCRIPT KILL", "+OK")])
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_transaction_changes_the_connection_although_its_entry_node_is_paused() -> Result<()> {
     let cluster = Cluster::start(Setup::standalone(2, 0))?;
     // The key `b` is on node 0.

@@ -287,20 +287,30 @@ pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
     Ok(())
 }
 
-/// Returns `true` if this replica runs the command for the standalone port, and it concerns only the connection or the
-/// script cache. The client is served by the primaries, and must not notice that a replica is loading, busy or paused.
+/// Returns `true` if a replica or a spare runs the command for the standalone port, and it concerns only the connection or
+/// the script cache. The client is served by other nodes, and must not notice that this one is loading, busy or paused.
 #[cold]
-fn ignores_replica_state(session: &Session, entry: &CommandEntry) -> bool {
-    let runs_on_replicas = entry.is_any(Flags::SETS_CONNECTION | Flags::NOT_FORWARDED | Flags::PREFIX)
+fn ignores_node_state(session: &Session, entry: &CommandEntry) -> bool {
+    let runs_on_any_node = entry.is_any(Flags::SETS_CONNECTION | Flags::NOT_FORWARDED | Flags::PREFIX)
         || matches!(entry.spec.scope, Scope::Nodes)
         || (entry.is(Flags::HEALTH_CHECK) && session.subscriptions() > 0);
-    session.is_standalone && session.engine.role.is_replica() && runs_on_replicas && !entry.is(Flags::ADMIN)
+    let is_spare = || {
+        session.engine.routing.get().is_some_and(|routing| {
+            let view = routing.view();
+            view.my_node_group()
+                .is_none_or(|group| !view.groups_with_keys().contains(&group.id))
+        })
+    };
+    session.is_standalone
+        && runs_on_any_node
+        && !entry.is(Flags::ADMIN)
+        && (session.engine.role.is_replica() || is_spare())
 }
 
 #[inline(never)]
 fn redirect_or_refuse(session: &Session, entry: &CommandEntry) -> Checked {
     let engine = &session.engine;
-    if ignores_replica_state(session, entry) {
+    if ignores_node_state(session, entry) {
         return Ok(());
     }
     let needs_primary = |e: &CommandEntry| e.is(Flags::WRITE) || (e.is(Flags::READONLY) && !session.readonly);
@@ -486,7 +496,7 @@ pub(super) fn replica_mode(session: &Session, entry: &CommandEntry) -> Checked {
 pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.scripts.busy.text() {
         Some(text) => deny_if(
-            !entry.is(Flags::ALLOW_BUSY) && !ignores_replica_state(session, entry),
+            !entry.is(Flags::ALLOW_BUSY) && !ignores_node_state(session, entry),
             text,
         ),
         None => Ok(()),
@@ -500,7 +510,7 @@ pub(super) fn not_paused(session: &Session, w: &Worker, entry: &CommandEntry) ->
     if session.engine.may_pause()
         && !session.is_replica
         && let Some(wait) = session.engine.pauses(entry, session.multi.as_ref(), has_waited())
-        && !ignores_replica_state(session, entry)
+        && !ignores_node_state(session, entry)
     {
         return Err(Denial::Wait(wait));
     }
