@@ -112,7 +112,7 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[
         let own_id = match clients.get(id) {
             Some(_) => clients.next_id(),
             // A replica gets only the commands for all nodes, which must not fail here. The entry nodes limit their clients.
-            None if clients.count() < engine.config.maxclients() || engine.role.is_replica() => id,
+            None if clients.count() < engine.config.maxclients() || engine.is_replica_or_spare() => id,
             None => return channel.close(&[DISCONNECT, b"-ERR max number of clients reached\r\n"].concat()),
         };
         let mut client = Client::new(own_id, addr, laddr, -1, engine.steady_ms(), false);

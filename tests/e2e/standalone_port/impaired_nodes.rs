@@ -107,7 +107,7 @@ fn clients_do_not_notice_a_busy_paused_or_full_replica() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
-fn clients_do_not_notice_a_busy_spare() -> Result<()> {
+fn clients_do_not_notice_a_busy_or_full_spare() -> Result<()> {
     let setup = Setup {
         spares: 1,
         ..Setup::standalone(1, 1)
@@ -117,7 +117,10 @@ fn clients_do_not_notice_a_busy_spare() -> Result<()> {
     script.send(&["EVAL", "while true do end", "0"])?;
     wait_until("the spare is busy", || Ok(spare.command("PING")?.is_error()))?;
     expect_service(&cluster, &[PRIMARY, 2])?;
-    expect(spare, &[("SCRIPT FLUSH", "-BUSY"), ("SCRIPT KILL", "+OK")])
+    expect(spare, &[("SCRIPT FLUSH", "-BUSY"), ("SCRIPT KILL", "+OK")])?;
+    script.receive()?;
+    expect(spare, &[("CONFIG SET maxclients 1", "+OK")])?;
+    expect_service(&cluster, &[PRIMARY])
 }
 
 #[test]

@@ -294,17 +294,10 @@ fn ignores_node_state(session: &Session, entry: &CommandEntry) -> bool {
     let runs_on_any_node = entry.is_any(Flags::SETS_CONNECTION | Flags::NOT_FORWARDED | Flags::PREFIX)
         || matches!(entry.spec.scope, Scope::Nodes)
         || (entry.is(Flags::HEALTH_CHECK) && session.subscriptions() > 0);
-    let is_spare = || {
-        session.engine.routing.get().is_some_and(|routing| {
-            let view = routing.view();
-            view.my_node_group()
-                .is_none_or(|group| !view.groups_with_keys().contains(&group.id))
-        })
-    };
     session.is_standalone
         && runs_on_any_node
         && !entry.is(Flags::ADMIN)
-        && (session.engine.role.is_replica() || is_spare())
+        && session.engine.is_replica_or_spare()
 }
 
 #[inline(never)]

@@ -119,6 +119,17 @@ impl Engine {
         self.refusals.bits.load(Ordering::Relaxed) & refuse::LOADING != 0
     }
 
+    /// Returns `true` for a replica, and for a cluster node whose group serves no keys. The refusals of such a node must
+    /// not fail a command that the standalone port sends to all nodes.
+    pub fn is_replica_or_spare(&self) -> bool {
+        self.role.is_replica()
+            || self.routing.get().is_some_and(|routing| {
+                let view = routing.view();
+                view.my_node_group()
+                    .is_none_or(|group| !view.groups_with_keys().contains(&group.id))
+            })
+    }
+
     /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
         self.receipts.reset(self.steady_ms());
