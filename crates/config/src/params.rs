@@ -395,7 +395,7 @@ table! {
     ClusterSlotMigrationWritePauseTimeout, cluster_slot_migration_write_pause_timeout: Duration =>
         Directive::new("cluster-slot-migration-write-pause-timeout", millis(1, INT_MAX), "10000",
         "Maximum milliseconds to pause writes for a slot migration's handoff. On timeout, writes resume and \
-         the handoff is retried.");
+         the handoff is retried. Also limits the pause for MIGRATE of a key that keeps changing.");
     ClusterSlotStatsEnabled, cluster_slot_stats_enabled: bool =>
         Directive::new("cluster-slot-stats-enabled", ANY_SLOT_STATS, "no",
         "Track time and bytes per slot for CLUSTER SLOT-STATS. Every value except `no` tracks both.");

@@ -111,7 +111,8 @@ pub(crate) fn accept(forwarding: &Arc<Forwarding>, channel: Channel, opening: &[
         // The id is in use if the entry node is this node.
         let own_id = match clients.get(id) {
             Some(_) => clients.next_id(),
-            // A replica gets only the commands for all nodes, which must not fail here. The entry nodes limit their clients.
+            // A replica or spare gets only the commands for all nodes, which must not fail here.
+            // The entry nodes limit their clients.
             None if clients.count() < engine.config.maxclients() || engine.is_replica_or_spare() => id,
             None => return channel.close(&[DISCONNECT, b"-ERR max number of clients reached\r\n"].concat()),
         };
