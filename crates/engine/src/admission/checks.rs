@@ -767,7 +767,8 @@ pub(super) fn queue_values(
     })
 }
 
-/// Checks that this node serves the keys of a script's command, and that they share one slot if required.
+/// Checks that this node serves the keys of a script's command, and that they share one slot if required. If the
+/// command must wait, the script is undone and waits as a whole.
 #[inline(always)]
 pub(super) fn script_slot(
     session: &Session,
@@ -788,14 +789,14 @@ pub(super) fn script_slot(
         }
         let one_slot =
             !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS);
-        slots::from_script(
-            session,
-            w,
-            entry,
-            frame,
-            locked,
-            one_slot.then_some(&mut script.slot),
-        )?;
+        let found = match slots::from_script(session, w, entry, frame, locked) {
+            Ok(found) => found,
+            Err(Redirect::Wait) if script.can_restart(w) => return Err(Redirect::Wait.into()),
+            Err(redirect) => return Err(redirect.script_text(entry.spec.name).into()),
+        };
+        if one_slot && found.is_some_and(|found| *script.slot.get_or_insert(found) != found) {
+            return Err("ERR Script attempted to access keys that do not hash to the same slot".into());
+        }
     }
     Ok(())
 }

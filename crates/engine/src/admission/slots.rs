@@ -260,11 +260,28 @@ pub fn queue(
         .filter(|(entry, _)| !entry.spec.keys.is_empty())
         .filter_map(|(entry, owned)| Some((*entry, owned.frame()?)));
     decide(session, w, locked, commands, None, RoutedFor::Transaction)?;
-    // A script may write to any slot, and cannot wait in the middle of a transaction.
-    let is_writing_script = |entry: &CommandEntry| runs_script(entry) && entry.may_replicate();
-    if w.engine.write_stops.has_handoff() && queue.iter().any(|(entry, _)| is_writing_script(entry)) {
+    for (entry, _) in queue.iter().filter(|(entry, _)| runs_script(entry)) {
+        queued_script(w, entry.may_replicate())?;
+    }
+    Ok(())
+}
+
+/// Delays a transaction while a command of its script might have to wait for the lease, a promotion or a write stop. A
+/// script may use any slot, and cannot wait in the middle of a transaction.
+fn queued_script(w: &mut Worker, writes: bool) -> Result<(), Redirect> {
+    let Some(router) = &mut w.router else {
+        return Ok(());
+    };
+    let (engine, view) = (&w.engine, router.reader.seen());
+    let rules = router.routing.rules(&engine.config, view);
+    let is_stopped = engine.write_stops.may_lose_writes();
+    let awaits_lease = rules.wait && (writes || !rules.reads_when_down);
+    let awaits_promotion = engine.role.is_replica() && view.is_primary();
+    if awaits_lease || awaits_promotion || (writes && is_stopped) {
         return Err(Redirect::Wait);
     }
+    // The lease may have arrived, or a handoff ended, since `mark_admitted`.
+    router.is_admitted |= !rules.down && !is_stopped;
     Ok(())
 }
 
@@ -293,32 +310,23 @@ fn can_undo(queue: &[(&'static CommandEntry, holdfast_resp::OwnedFrame)]) -> boo
     })
 }
 
-/// Verifies that a script may run this command on this node. `slot` is `Some` if all the script's keys must be in one
-/// slot. It then remembers which slot the script has used so far.
+/// Verifies that a script may run this command on this node. Returns the slot of its keys, if it has any.
 ///
 /// # Errors
-/// Returns the error message for the script.
+/// Returns the same errors as [`command`].
 pub fn from_script(
     session: &Session,
     w: &mut Worker,
     entry: &'static CommandEntry,
     frame: &Frame<'_>,
     locked: &Locked<'_>,
-    slot: Option<&mut Option<u16>>,
-) -> Result<(), String> {
+) -> Result<Option<u16>, Redirect> {
     if entry.spec.keys.is_empty() {
         show_imported_keys(&w.engine, entry);
-        return Ok(());
+        return Ok(None);
     }
     let commands = std::iter::once((entry, *frame));
-    let found = decide(session, w, Some(locked), commands, None, RoutedFor::Script)
-        .map_err(|redirect| redirect.script_text(entry.spec.name))?;
-    if let (Some(slot), Some(found)) = (slot, found)
-        && *slot.get_or_insert(found) != found
-    {
-        return Err("ERR Script attempted to access keys that do not hash to the same slot".to_owned());
-    }
-    Ok(())
+    decide(session, w, Some(locked), commands, None, RoutedFor::Script)
 }
 
 /// Returns `true` if a script of the standalone port may run this command on this node.
@@ -330,7 +338,7 @@ pub fn serves_script_call(
     locked: &Locked<'_>,
 ) -> bool {
     let needs_other_nodes = entry.uses_all_keys() && session.sees_other_nodes(w);
-    !needs_other_nodes && from_script(session, w, entry, frame, locked, None).is_ok()
+    !needs_other_nodes && from_script(session, w, entry, frame, locked).is_ok()
 }
 
 fn decide<'f>(

@@ -236,7 +236,7 @@ impl ScriptHost<'_, '_> {
             .map_err(|denial| self.restart_after(denial))
     }
 
-    /// Restarts a script that has met a held key or a key of another node.
+    /// Restarts a script that has met a held key or a key of another node, or whose command must wait for the cluster.
     #[cold]
     fn restart_after(&mut self, denial: Denial) -> Refusal {
         if let Denial::Error(_) = denial {
