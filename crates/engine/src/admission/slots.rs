@@ -323,6 +323,10 @@ pub fn from_script(
 ) -> Result<Option<u16>, Redirect> {
     if entry.spec.keys.is_empty() {
         show_imported_keys(&w.engine, entry);
+        let is_admitted = w.router.as_ref().is_some_and(|router| router.is_admitted);
+        if !is_admitted && w.engine.write_stops.blocks_keyless(entry) {
+            return Err(Redirect::Wait);
+        }
         return Ok(None);
     }
     let commands = std::iter::once((entry, *frame));
