@@ -110,7 +110,12 @@ impl SlotRouting {
 
     /// Returns `true` if the cluster is up as far as this node can tell (cluster_state).
     pub fn is_ok(&self, config: &Config, view: &View) -> bool {
-        self.is_up(config, view) && (self.is_covered() || !config.cluster_require_full_coverage())
+        self.is_up(config, view) && self.has_required_coverage(config)
+    }
+
+    #[inline]
+    fn has_required_coverage(&self, config: &Config) -> bool {
+        self.is_covered() || !config.cluster_require_full_coverage()
     }
 
     /// Returns `true` if every slot has an owner, and no owner has been dead for `cluster-node-timeout`.
@@ -134,10 +139,11 @@ impl SlotRouting {
     /// Returns the current routing rules.
     #[inline]
     pub fn rules(&self, config: &Config, view: &View) -> RoutingRules {
-        let down = !self.is_ok(config, view);
+        // Read the lease only once. If it arrived between two reads, the command would neither run nor wait.
+        let is_up = self.is_up(config, view);
         RoutingRules {
-            down,
-            wait: self.note_lease(config, view, down),
+            down: !is_up || !self.has_required_coverage(config),
+            wait: self.note_lease(config, view, is_up),
             reads_when_down: config.cluster_allow_reads_when_down(),
             pubsub_when_down: config.cluster_allow_pubsubshard_when_down(),
             endpoint: endpoint::preferred(config),
@@ -145,8 +151,8 @@ impl SlotRouting {
     }
 
     /// Returns `true` if this primary's lease is late, and commands wait for it instead of failing.
-    fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
-        if !down || self.is_up(config, view) {
+    fn note_lease(&self, config: &Config, view: &View, is_up: bool) -> bool {
+        if is_up {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
                 self.down_since_ms.store(0, Ordering::Relaxed);
             }
