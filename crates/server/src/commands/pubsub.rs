@@ -409,7 +409,11 @@ pub(super) fn forward_to_cluster(call: &mut Call<'_, '_>, args: Args<'_>, sharde
     let server = Arc::clone(call.server);
     match server.cluster.get() {
         Some(cluster) if call.session.client.has_flag(flag::NO_REPLICATION_ACKS) => {
-            cluster.plane().publish(args.get(1), args.get(2), sharded);
+            let (channel, message) = (args.get(1).to_vec(), args.get(2).to_vec());
+            let cluster = Arc::clone(cluster);
+            execute::after_logging(call.w, move |_| {
+                cluster.plane().publish(&channel, &message, sharded);
+            });
         }
         Some(cluster) => {
             let message = OutgoingMessage::new(args.get(1), args.get(2), sharded);
