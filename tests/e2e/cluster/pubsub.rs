@@ -63,6 +63,20 @@ fn publish_reaches_all_nodes() -> Result<()> {
 }
 
 #[test]
+fn a_restarted_script_publishes_once() -> Result<()> {
+    const SCRIPT: &str = "redis.call('PUBLISH', 'news', ARGV[1]) return redis.call('INCR', ARGV[1])";
+    let nodes = Cluster::one_shard(0)?;
+    let (mut client, mut listener) = (nodes[0].connect()?, listener(&nodes[1], "SUBSCRIBE")?);
+    ensure!(client.command("CLIENT REPLICATION-ACKS none")? == Reply::ok());
+    // The second run locks only `x`, as the first one needed no more. It restarts when it meets `y`.
+    for key in ["x", "y", "z"] {
+        assert_eq!(client.call(&["EVAL", SCRIPT, "1", "x", key])?, Reply::Integer(1));
+        assert_eq!(next_message(&mut listener)?, key);
+    }
+    Ok(())
+}
+
+#[test]
 fn spublish_reaches_only_the_shard_replicas() -> Result<()> {
     let nodes = Cluster::one_shard(0)?;
     let mut by_replica = listener(&nodes[1], "SSUBSCRIBE")?;

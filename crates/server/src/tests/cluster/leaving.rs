@@ -8,6 +8,7 @@ use holdfast_commands::args::Args;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::execute::Caller;
 use holdfast_engine::registry::Run;
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Source;
 use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_resp::OwnedFrame;
@@ -91,6 +92,56 @@ fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
             late += u32::from(reply.ends_with(LATE));
         }
         assert!(late > 1, "{lines}");
+    }
+}
+
+#[test]
+fn a_script_waits_for_a_late_lease() {
+    let scripts = [
+        ("yes", "EVAL return(redis.call('incr',KEYS[1])) 1 a"),
+        ("no", "EVAL return(redis.pcall('incr','a')) 0"),
+    ];
+    for (reads_when_down, script) in scripts {
+        let mut node = Node::new();
+        node.set(Param::ClusterAllowReadsWhenDown, reads_when_down);
+        let mut queued = node.fixture.session();
+        node.check(&mut queued, &[("MULTI", "+OK "), (script, "+QUEUED ")]);
+        node.lease.store(0, Ordering::SeqCst);
+        let mut alone = node.fixture.waiting(script);
+        node.check(&mut queued, &[("EXEC", "")]);
+        node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
+        node.fixture.server.engine.waits.wake(WaitReason::Cluster);
+        assert_eq!(node.fixture.resume(&mut alone), ":1 ");
+        assert_eq!(node.fixture.resume(&mut queued), "*1 :2 ");
+    }
+}
+
+#[test]
+fn a_command_runs_or_waits_whenever_the_lease_arrives() {
+    let node = Node::new();
+    let (engine, lease) = (&node.fixture.server.engine, &node.lease);
+    let routing = engine.routing.get().expect("cluster mode");
+    let view = routing.view();
+    thread::scope(|scope| {
+        // Each renewal lasts for one check.
+        let renewals = scope.spawn(|| (0..2_000_000).for_each(|_| lease.store(1, Ordering::SeqCst)));
+        while !renewals.is_finished() {
+            let rules = routing.rules(&engine.config, &view);
+            assert_eq!(rules.down, rules.wait);
+        }
+    });
+}
+
+#[test]
+fn a_script_is_undone_and_waits_if_it_meets_a_handoff() {
+    for write in ["'set','a',1", "'flushall'"] {
+        let mut node = Node::new();
+        let stop = pause_writes(&node.fixture.cluster(), SlotSet::from_iter([A]));
+        let script = format!("EVAL return{{redis.call('incr',KEYS[1]),redis.call({write})}} 1 foo");
+        let (mut waits, mut s) = (node.fixture.waiting(&script), node.fixture.session());
+        node.check(&mut s, &[("EXISTS foo", ":0 ")]);
+        drop(stop);
+        assert_eq!(node.fixture.resume(&mut waits), "*2 :1 +OK ");
     }
 }
 
