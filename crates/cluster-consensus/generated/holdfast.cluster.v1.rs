@@ -115,7 +115,7 @@ pub struct Envelope {
     pub reached_at: ::prost::alloc::string::String,
     #[prost(
         oneof = "envelope::Payload",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27, 45, 48, 49"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27, 45, 48, 49, 50"
     )]
     pub payload: ::core::option::Option<envelope::Payload>,
 }
@@ -161,6 +161,9 @@ pub mod envelope {
         Heartbeat(super::Heartbeat),
         #[prost(message, tag = "49")]
         RoleGrant(super::RoleGrant),
+        /// a learner's snapshot for the only voter, which has started from an old log
+        #[prost(message, tag = "50")]
+        CatchUp(super::RaftMessage),
     }
 }
 /// The process that sent a message. Copies of a node's directory have the same node ID, but run as different processes.
@@ -184,6 +187,9 @@ pub struct Process {
     /// the log file is on another machine or device than before, or the machine has restarted
     #[prost(bool, tag = "6")]
     pub has_new_mount: bool,
+    /// index of the last entry that it knows to be committed
+    #[prost(uint64, tag = "7")]
+    pub commit_index: u64,
 }
 /// The answer to a process whose messages are ignored. Without one of the reasons below, the reason is the envelope's
 /// `cluster_level`.

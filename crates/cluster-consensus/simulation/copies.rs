@@ -4,12 +4,12 @@
 
 use holdfast_cluster_consensus::engine::{HaltReason, Restored};
 use holdfast_cluster_consensus::storage::Store;
-use holdfast_cluster_state::NodeGroupId;
-use holdfast_cluster_state::state::ClusterEntry;
+use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence};
+use holdfast_cluster_state::{NodeGroupId, SlotSet};
 use rand::RngExt;
 
 use super::links::check_undisturbed;
-use super::scenes::{is_whole, two_node_groups};
+use super::scenes::{has_members, is_whole, two_node_groups};
 use super::story::all_served;
 use super::world::World;
 
@@ -137,6 +137,151 @@ pub fn restore_a_voter(seed: u64, is_buggy: bool) -> Result<(), String> {
         })
     })?;
     world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
+/// Builds a cluster of two nodes. Node 0 is the primary and the only voter.
+fn primary_and_replica(seed: u64) -> Result<World, String> {
+    let mut world = World::new(seed);
+    for _ in 0..2 {
+        let node = world.add();
+        world.machines[node].persists = true;
+    }
+    world.run(SECOND);
+    let (primary, node) = (world.id(0), world.id(1));
+    let slots = SlotSet::from_ranges([(0, 16383)]).expect("a range");
+    world.propose(0, ClusterEntry::AssignSlots { node: primary, slots });
+    world.run(SECOND / 2);
+    world.meet(1, 0);
+    world.until(60 * SECOND, "two nodes", |world| has_members(world, 2))?;
+    world.propose(1, ClusterEntry::SetReplica { node, primary });
+    wait_until_healthy(&mut world)?;
+    Ok(world)
+}
+
+/// Promotes the replica of [`primary_and_replica`], which moves the only vote too.
+fn promote(world: &mut World, node: usize) -> Result<(), String> {
+    let to = world.id(node);
+    let group = world
+        .engine(node)
+        .and_then(|engine| engine.state().node_group_of(to))
+        .ok_or("no group")?;
+    let fence = Fence {
+        node_group: group.id,
+        epoch: group.epoch,
+    };
+    world.propose(
+        node,
+        ClusterEntry::Failover {
+            fence,
+            to,
+            kind: FailoverKind::Manual,
+            incarnation: 0,
+        },
+    );
+    world.until(10 * SECOND, "the new primary leads", |world| {
+        world.leader() == Some(node)
+    })?;
+    wait_until_healthy(world)
+}
+
+/// Restores one of two nodes. No committed entry may be lost. The bits of the seed decide whether the copy is a volume
+/// snapshot, which node is restored, whether the vote has moved since the copy, and whether the other node restarts too.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn restore_one_of_two(seed: u64, is_buggy: bool) -> Result<(), String> {
+    let [is_snapshot, was_learner, has_vote_moved, is_other_down] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
+    let mut world = primary_and_replica(seed)?;
+    let (restored, other) = if was_learner { (1, 0) } else { (0, 1) };
+    let mut copy = copy_of(&mut world, restored);
+    copy.file_id -= u64::from(is_snapshot);
+    if world.random.random() {
+        world.kill(restored);
+        world.start(restored);
+        wait_until_healthy(&mut world)?;
+    }
+    if has_vote_moved && let Some(leader) = world.leader() {
+        promote(&mut world, 1 - leader)?;
+    }
+    commit(&mut world, other, "kept")?;
+    world.run(SECOND);
+    if is_buggy {
+        world.seeded_bug = Some(|envelope| envelope.process.get_or_insert_default().commit_index = 0);
+    }
+    restore(&mut world, restored, copy);
+    if is_other_down {
+        world.kill(other);
+    }
+    world.start(restored);
+    if is_other_down {
+        // A snapshot looks like a plain restart, which waits only briefly.
+        world.run(if is_snapshot { SECOND / 2 } else { 20 * SECOND });
+        world.start(other);
+    }
+    let result = wait_until_healthy(&mut world).and_then(|()| commit(&mut world, restored, "after"));
+    world.checks.violation.clone().map_or(result, Err)
+}
+
+/// Restores a voter from the time when it was the only one, while the only other holder of an entry is down. It must
+/// neither lead nor elect the third voter.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn restore_a_former_sole_voter(seed: u64) -> Result<(), String> {
+    let mut world = primary_and_replica(seed)?;
+    let copy = copy_of(&mut world, 0);
+    let third = world.add();
+    world.run(SECOND);
+    world.meet(third, 0);
+    world.until(60 * SECOND, "three voters", |world| {
+        world.engine(1).is_some_and(|engine| engine.status().voters == 3)
+    })?;
+    world.run(SECOND);
+    world.isolate(&[1]);
+    commit(&mut world, third, "kept")?;
+    world.kill(third);
+    restore(&mut world, 0, copy);
+    world.start(0);
+    world.isolate(&[]);
+    world.run(20 * SECOND);
+    if world.leader().is_some() {
+        return Err("a leader without the entry".into());
+    }
+    world.start(third);
+    commit(&mut world, 0, "after")?;
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
+/// Starts the only voter without its learner. From its own file, it must lead. From a copy, it must wait for the learner.
+/// That returns from a copy too, which is the newer one with an odd seed.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn start_the_only_voter_alone(seed: u64) -> Result<(), String> {
+    let mut world = primary_and_replica(seed)?;
+    (0..2).for_each(|node| world.kill(node));
+    world.start(0);
+    world.until(3 * SECOND / 2, "a leader without the learner", |world| {
+        world.leader().is_some()
+    })?;
+    world.start(1);
+    wait_until_healthy(&mut world)?;
+
+    let voter = world.leader().ok_or("no leader")?;
+    let newer = (voter + seed as usize) % 2;
+    let old_copy = copy_of(&mut world, 1 - newer);
+    commit(&mut world, newer, "kept")?;
+    world.run(SECOND);
+    let new_copy = copy_of(&mut world, newer);
+    restore(&mut world, 1 - newer, old_copy);
+    restore(&mut world, newer, new_copy);
+    world.start(voter);
+    world.run(20 * SECOND);
+    if world.leader().is_some() {
+        return Err("a copy leads without its learner".into());
+    }
+    world.start(1 - voter);
+    wait_until_healthy(&mut world)
 }
 
 /// Restores all nodes from copies of different ages, some of which are volume snapshots. The cluster must serve again

@@ -59,7 +59,7 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-fn has_members(world: &World, count: usize) -> bool {
+pub(super) fn has_members(world: &World, count: usize) -> bool {
     (0..count).all(|node| {
         world
             .engine(node)
@@ -165,7 +165,7 @@ pub(super) fn is_whole(world: &World) -> bool {
         let mut node_groups = engine.state().node_groups.values();
         node_groups.all(|node_group| node_group.in_sync == node_group.replicas)
     };
-    (0..5).all(|n| world.engine(n).is_some_and(whole))
+    (0..world.machines.len()).all(|n| world.engine(n).is_some_and(whole))
 }
 
 /// Fills the disk that holds the leader's log. Another node must become leader, failover must keep working, and a

@@ -14,7 +14,7 @@
 //! relay.rs       relaying through a third member          pace.rs        adapts timeouts to the network
 //! identity.rs    restored nodes and copies                levels.rs      the feature level
 //! role_lease.rs  heartbeats within a node group           status.rs      reports to the leader
-//! fork.rs        a cluster made from copies
+//! fork.rs        a cluster made from copies               sole_voter.rs  an only voter with an old log
 //! ```
 //!
 //! Must not know: sockets, files, threads, wall clocks.
@@ -38,6 +38,7 @@ mod recovery;
 mod relay;
 mod role_lease;
 mod serving;
+mod sole_voter;
 mod start;
 mod status;
 mod timing;
@@ -111,6 +112,7 @@ pub struct ConsensusEngine {
     timing: Timing,
     pace: Pace,
     identity: Identity,
+    peer_logs: sole_voter::PeerLogs,
     clock: ConsensusClock,
     meta: NodeMetadata,
     state: Arc<ClusterState>,
@@ -261,6 +263,7 @@ impl ConsensusEngine {
                 restored.file_id,
                 restored.mount_id,
             ),
+            peer_logs: sole_voter::PeerLogs::default(),
             clock,
             raft: raft_node(&meta, log, state.index),
             members: members_of(&state),

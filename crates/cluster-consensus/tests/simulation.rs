@@ -180,6 +180,33 @@ fn a_restored_voter_does_not_help_to_lose_an_entry() {
 }
 
 #[test]
+fn the_only_voter_does_not_lead_with_an_old_log() {
+    check_with_seeded_bug(32, simulation::copies::restore_one_of_two, "differs");
+}
+
+#[test]
+fn the_only_voter_needs_its_learner_only_after_a_restore() {
+    for seed in 1..=4 {
+        assert_eq!(
+            simulation::copies::start_the_only_voter_alone(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_voter_that_was_the_only_one_in_its_copy_abstains() {
+    for seed in 1..=4 {
+        assert_eq!(
+            simulation::copies::restore_a_former_sole_voter(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn a_copy_of_a_running_node_is_refused_and_disturbs_nothing() {
     check_with_seeded_bug(15, simulation::copies::start_a_copy, "considers other nodes dead");
 }

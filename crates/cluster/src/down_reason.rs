@@ -81,7 +81,7 @@ impl Cluster {
             });
             let is_new = (!self.plane().group().is_confirmed).then(|| {
                 ". No leader has accepted this process yet. If it was started from a copy of a node's files, that \
-                 takes about cluster-node-timeout"
+                 takes about cluster-node-timeout, and may need all nodes to run"
                     .to_owned()
             });
             let cause = stalled.or(is_new).or(waits).unwrap_or_default();

@@ -4,7 +4,7 @@
 
 use holdfast_cluster_state::state::{Endpoint, MAX_NODES};
 use holdfast_cluster_state::{BusAddress, NodeId, RaftId};
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Message, MessageType, Snapshot};
 
 use super::{ConsensusEngine, ConsensusEvent, Contact, Outgoing, decode_snapshot_state, timing, wire};
 use crate::codec::{self, Malformed};
@@ -29,6 +29,9 @@ impl ConsensusEngine {
         let from = envelope.from;
         if from == 0 {
             return Err(Malformed("sender"));
+        }
+        if cluster == self.meta.cluster && from != self.meta.raft_id {
+            self.note_commit_index(&envelope);
         }
         let payload = match payload {
             Payload::Meet(greeting) => return self.greeted(&envelope, &endpoint, &greeting, true),
@@ -107,6 +110,9 @@ impl ConsensusEngine {
             leadership.acknowledged(from, envelope.echo, envelope.echo_fence_ms);
             leadership.reached(from, self.clock.patient.saturating_sub(envelope.silence_ms));
         }
+        if !may_be_copy {
+            self.offer_catch_up(&envelope, &payload);
+        }
         match payload {
             Payload::Raft(message) if may_be_copy && wire::is_about_votes(&message) => Ok(()),
             Payload::Raft(message) => self.receive_raft(&envelope, message),
@@ -133,7 +139,8 @@ impl ConsensusEngine {
                 Ok(())
             }
             Payload::Grant(grant) => self.handle_grant(from, &grant),
-            Payload::Heartbeat(_) | Payload::RoleGrant(_) if may_be_copy => Ok(()),
+            Payload::Heartbeat(_) | Payload::RoleGrant(_) | Payload::CatchUp(_) if may_be_copy => Ok(()),
+            Payload::CatchUp(message) => self.catch_up(from, message),
             Payload::Heartbeat(heartbeat) => {
                 self.handle_heartbeat(from, &heartbeat);
                 Ok(())
@@ -272,16 +279,7 @@ impl ConsensusEngine {
             // Raft reads its unapplied entries to look for membership changes. Those entries no longer exist, because
             // the snapshot has replaced them.
             MessageType::MsgTimeoutNow if self.installed.is_some() => return Ok(()),
-            MessageType::MsgSnapshot => {
-                let (state, _) = decode_snapshot_state(&message.get_snapshot().data)?;
-                let conf = message.get_snapshot().get_metadata().get_conf_state();
-                let member = [&conf.voters, &conf.learners, &conf.voters_outgoing]
-                    .iter()
-                    .any(|members| members.contains(&self.meta.raft_id));
-                if !member || state.cluster != self.meta.cluster {
-                    return Err(Malformed("a snapshot from another cluster"));
-                }
-            }
+            MessageType::MsgSnapshot => self.check_snapshot(message.get_snapshot())?,
             MessageType::MsgRequestVoteResponse if !rejected => {
                 let left = envelope.fence_ms.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
@@ -313,6 +311,19 @@ impl ConsensusEngine {
                 fence_ms,
                 last_contact: self.clock.patient,
             };
+        }
+        Ok(())
+    }
+
+    /// Checks that a received snapshot can be decoded, is of this cluster, and has this node as a member.
+    pub(super) fn check_snapshot(&self, snapshot: &Snapshot) -> Result<(), Malformed> {
+        let (state, _) = decode_snapshot_state(&snapshot.data)?;
+        let conf = snapshot.get_metadata().get_conf_state();
+        let member = [&conf.voters, &conf.learners, &conf.voters_outgoing]
+            .iter()
+            .any(|members| members.contains(&self.meta.raft_id));
+        if !member || state.cluster != self.meta.cluster {
+            return Err(Malformed("a snapshot from another cluster"));
         }
         Ok(())
     }

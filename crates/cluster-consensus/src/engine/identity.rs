@@ -23,7 +23,8 @@
 //!
 //! An old copy of the log lacks entries and votes that other nodes rely on. A node whose log file is a copy therefore
 //! *abstains* from elections until it has caught up with a leader, or knows the logs of all other voters. The node
-//! recognizes a copy by the file's ID, or learns from another node that its log was once longer.
+//! recognizes a copy by the file's ID, or learns from another node that its log was once longer. If there is no other
+//! voter, see `sole_voter`.
 //!
 //! Must not know: leases, data.
 
@@ -153,6 +154,7 @@ impl ConsensusEngine {
             has_copied_log: self.has_copied_log(),
             has_new_mount: self.meta.mount_id != self.identity.mount_id,
             last_index: self.raft.raft.raft_log.last_index(),
+            commit_index: self.raft.raft.raft_log.committed,
         }
     }
 
@@ -273,6 +275,7 @@ impl ConsensusEngine {
         let (from, process) = (envelope.from, envelope.process.unwrap_or_default());
         let is_old = |node| {
             process.boot <= used_restart_counter(&self.state, node)
+                || (self.is_sole_voter(from) && process.last_index < self.state.index)
                 || self
                     .identity
                     .stored
@@ -524,9 +527,9 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if this node abstains from all elections, because it does not know the log of some voter.
+    /// Returns `true` if this node abstains from all elections, because it does not know the log of some member.
     pub(super) fn lacks_logs(&self) -> bool {
-        self.abstains((u64::MAX, u64::MAX))
+        self.abstains((u64::MAX, u64::MAX)) || self.needs_learners()
     }
 
     /// Returns `true` if this node must not help to elect a candidate whose log ends with the given term and index.
@@ -536,11 +539,12 @@ impl ConsensusEngine {
     pub(super) fn abstains(&self, log: (u64, u64)) -> bool {
         let mut others = self.state.voters().filter(|node| node.id != self.meta.node);
         self.has_copied_log()
-            && others.any(|node| {
-                self.identity
-                    .logs
-                    .get(&node.raft_id)
-                    .is_none_or(|other| *other > log)
-            })
+            && (self.is_behind_learner()
+                || others.any(|node| {
+                    self.identity
+                        .logs
+                        .get(&node.raft_id)
+                        .is_none_or(|other| *other > log)
+                }))
     }
 }

@@ -239,7 +239,7 @@ pub enum ConsensusEvent {
     Confirmed,
     /// This node has learned that its files are older than what the cluster has seen of it.
     Restored,
-    /// There is no leader, and this node does not vote because its log is a copy and some voters are missing.
+    /// There is no leader, and this node does not vote because its log is a copy and some nodes are missing.
     Abstaining,
     /// The process at this address belongs to a copy of the cluster that has a leader of its own. It is ignored.
     RivalLeader(BusAddress),

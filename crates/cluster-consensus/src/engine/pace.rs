@@ -80,6 +80,9 @@ impl ConsensusEngine {
     /// Ticks Raft, less often if the failover time has grown. Heartbeats keep their interval, so that more of them can be
     /// lost without effect.
     pub(super) fn tick_raft(&mut self) {
+        if self.awaits_learners() {
+            return self.ask_learners();
+        }
         if self.is_in_election()
             && (self.unwritten_since.is_some() || self.clock.patient < self.pace.votes_due)
         {

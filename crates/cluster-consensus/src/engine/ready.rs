@@ -18,6 +18,7 @@ use raft::{Ready, StateRole};
 
 use super::leadership::Leadership;
 use super::serving::Loss;
+use super::sole_voter::PeerLogs;
 use super::{
     Awaiting, ConsensusEngine, ConsensusEvent, Contact, HaltReason, Persist, decode_snapshot_state,
     members_of, mix, timing, wire,
@@ -30,14 +31,17 @@ use crate::proto;
 const RETAINED_ENTRIES: u64 = 256;
 
 impl ConsensusEngine {
-    /// Starts Raft after startup or a reset. A sole voter elects itself immediately.
+    /// Starts Raft after startup or a reset. A sole voter elects itself immediately, unless it must hear the learners first.
     pub(super) fn begin_raft(&mut self) {
         self.contact = Contact {
             last_contact: self.clock.patient,
             ..Contact::default()
         };
         let voters = self.raft.raft.prs().conf().to_conf_state().voters;
-        if voters == [self.meta.raft_id] {
+        self.peer_logs = PeerLogs::default();
+        if self.awaits_learners() {
+            self.ask_learners();
+        } else if voters == [self.meta.raft_id] {
             // This fails only if the node is not a voter.
             let _ = self.raft.campaign();
         }
@@ -409,6 +413,19 @@ impl ConsensusEngine {
         let _ = self.raft.apply_conf_change(change);
     }
 
+    /// Returns a snapshot of the applied state, or `None` if the log lacks the term of its last entry.
+    pub(super) fn snapshot_of_state(&self) -> Option<Snapshot> {
+        let mut snapshot = Snapshot::default();
+        let metadata = snapshot.mut_metadata();
+        metadata.index = self.state.index;
+        metadata.term = self.raft.store().term_of(self.state.index)?;
+        metadata.set_conf_state(self.raft.raft.prs().conf().to_conf_state());
+        let mut state = codec::encode_state(&self.state);
+        state.losses = self.serving.losses.iter().map(Loss::encode).collect();
+        snapshot.set_data(state.encode_to_vec().into());
+        Some(snapshot)
+    }
+
     /// Takes a local snapshot once the log has grown large enough.
     fn compact(&mut self) {
         let log = self.raft.store();
@@ -426,15 +443,9 @@ impl ConsensusEngine {
         if !due && *log.conf_state() == conf {
             return;
         }
-        let Some(term) = log.term_of(applied) else { return };
-        let mut snapshot = Snapshot::default();
-        let metadata = snapshot.mut_metadata();
-        metadata.index = applied;
-        metadata.term = term;
-        metadata.set_conf_state(conf);
-        let mut state = codec::encode_state(&self.state);
-        state.losses = self.serving.losses.iter().map(Loss::encode).collect();
-        snapshot.set_data(state.encode_to_vec().into());
+        let Some(snapshot) = self.snapshot_of_state() else {
+            return;
+        };
         let keep_from = log.start_of_tail(applied, RETAINED_ENTRIES as usize, self.log_budget() / 2);
         let persist = Persist {
             snapshot: Some(wire::encode_snapshot(&snapshot)),

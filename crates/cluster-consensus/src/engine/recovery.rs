@@ -190,7 +190,7 @@ impl ConsensusEngine {
         }
     }
 
-    fn send_step(&mut self, to: RaftId, step: Step) {
+    pub(super) fn send_step(&mut self, to: RaftId, step: Step) {
         self.send(to, Payload::Recovery(proto::Recovery { step: Some(step) }));
     }
 
@@ -215,6 +215,8 @@ impl ConsensusEngine {
         self.installed = None;
         self.persist_meta(true);
         self.begin_raft();
+        // No learner is ahead of a new era, so there is nothing to wait for. A voter's campaign cannot fail.
+        let _ = self.raft.campaign();
     }
 }
 

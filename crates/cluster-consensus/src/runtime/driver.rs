@@ -316,9 +316,9 @@ impl Driver {
                 if self.shared.notices.due("abstaining") {
                     tracing::warn!(
                         "This node does not vote, because its cluster-config-file is a copy and may lack changes that \
-                         only the unreachable voters have. If all nodes are copies, such as for staging, stop them and \
+                         only the unreachable nodes have. If all nodes are copies, such as for staging, stop them and \
                          run 'holdfast fork-cluster' first: see \"A copy of a whole cluster\" in docs/guide/cluster.md. \
-                         Otherwise start all voters or, if some are lost, send CLUSTER FAILOVER TAKEOVER to one node"
+                         Otherwise start all nodes or, if some are lost, send CLUSTER FAILOVER TAKEOVER to one node"
                     );
                 }
             }
