@@ -132,7 +132,7 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
         replace_files(run, node, RemainingFiles::ClusterFile)
     }),
     // The node is killed, and gets the directory that it had before an earlier episode or this one.
-    StepKind::new(OLD_COPY, "replicas cluster three-nodes", Node, |run, _, node| {
+    StepKind::new(OLD_COPY, "replicas cluster", Node, |run, _, node| {
         Ok(run.machines.old_copy(node).is_some() && replace_files(run, node, RemainingFiles::OldCopy)?)
     }),
     StepKind::new("isolate", "cluster/replicas", Node, |run, _, node| {
