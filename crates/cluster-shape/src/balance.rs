@@ -271,6 +271,9 @@ impl<'s> Situation<'s> {
     }
 
     pub(crate) fn unhealthy(&self, shard: &Shard<'_>) -> String {
+        if let Some(advice) = self.still_loading(shard.primary()) {
+            return advice;
+        }
         match shard.members.iter().find(|node| self.health(node) < Health::New) {
             Some(node) if self.health(node) == Health::Flapping => format!(
                 "{} keeps failing. It must stay up for cluster-heal-delay, or be replaced",

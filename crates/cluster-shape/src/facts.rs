@@ -35,7 +35,7 @@ pub enum Health {
 pub struct NodeFacts {
     /// The node's health.
     pub health: Health,
-    /// True while the node loads its data. It then counts as down, although it votes.
+    /// True while the node loads its data. A replica is then up, but no copy. A primary counts as down, although it votes.
     pub is_loading: bool,
     /// True if the node has any key.
     pub has_keys: bool,
@@ -92,7 +92,8 @@ impl Facts {
         let (facts, group) = (self.of(node.id), &state.node_groups[&node.node_group]);
         // A replica that declines promotion is never in the in-sync set.
         let is_in_sync = group.in_sync.contains(&node.id) || node.profile.declines_promotion;
-        facts.health > Health::Down && (group.primary == node.id || is_in_sync && !facts.is_catching_up)
+        let is_running = facts.health > Health::Down && !facts.is_loading;
+        is_running && (group.primary == node.id || is_in_sync && !facts.is_catching_up)
     }
 }
 

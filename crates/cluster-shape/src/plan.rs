@@ -110,10 +110,12 @@ impl Situation<'_> {
             );
         }
         if let Some(shard) = self.active.iter().find(|shard| !self.is_copy(shard.primary())) {
-            return Some(format!(
-                "the primary {} is down, and no replica has taken over. Start it, or see \"Failover\" in docs/guide/cluster.md",
-                shard.primary().name()
-            ));
+            return Some(self.still_loading(shard.primary()).unwrap_or_else(|| {
+                format!(
+                    "the primary {} is down, and no replica has taken over. Start it, or see \"Failover\" in docs/guide/cluster.md",
+                    shard.primary().name()
+                )
+            }));
         }
         let moves = self.move_slots(u64::MAX).err();
         if !self.retiring.is_empty() {
@@ -303,6 +305,8 @@ fn complete_running_work(state: &mut ClusterState, facts: &mut Facts) {
     facts.is_measured = true;
     for node in facts.nodes.values_mut() {
         node.is_catching_up = false;
+        // The size of a loading primary's data is not known, so no plan can count on it.
+        node.is_loading &= node.health <= Health::Down;
         if std::mem::take(&mut node.is_cleaning_up) {
             (node.has_keys, node.used_bytes) = (false, 0);
         }

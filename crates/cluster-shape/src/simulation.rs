@@ -7,7 +7,7 @@ use holdfast_cluster_state::state::DepartureCause::{Drain, Stop};
 use holdfast_cluster_state::state::testing::node;
 use rand::RngExt;
 
-use crate::{ShapeChange, ShapeRequest};
+use crate::{Health, ShapeChange, ShapeRequest};
 use world::{Bug, DELAY_SECONDS, World};
 
 fn seeds() -> impl Iterator<Item = u64> {
@@ -233,6 +233,31 @@ fn without_a_shape_only_requests_are_carried_out() {
     world.request(ShapeRequest::Rebalance).unwrap();
     world.settle();
     world.assert_shape(2);
+}
+
+#[test]
+fn a_request_waits_for_a_loading_replica_and_names_a_loading_primary() {
+    let mut world = World::new(1, 3, 2);
+    let spare = world.join(0);
+    world.settle();
+    let facts = world.facts();
+    let group = world.state.node_group_of(node(1)).unwrap();
+    let (primary, replica) = (group.primary, *group.replicas.first().unwrap());
+    let check = |loading, health, request: ShapeRequest| {
+        let mut facts = facts.clone();
+        let node = facts.nodes.get_mut(&loading).unwrap();
+        (node.is_loading, node.health) = (true, health);
+        assert!(!facts.is_copy(&world.state, &world.state.nodes[&loading]));
+        request.check(&world.state, &facts).map(drop)
+    };
+    assert_eq!(check(replica, Health::Up, ShapeRequest::Rebalance), Ok(()));
+    for (loading, request) in [
+        (primary, ShapeRequest::Rebalance),
+        (spare, ShapeRequest::Replace(replica, spare)),
+    ] {
+        let refusal = check(loading, Health::Down, request).unwrap_err();
+        assert!(refusal.contains("is loading its data"), "{refusal}");
+    }
 }
 
 #[test]

@@ -84,6 +84,12 @@ impl<'s> Situation<'s> {
         self.facts.of(node.id).health
     }
 
+    /// Returns the advice for a node that counts as down only because it loads its data.
+    pub(crate) fn still_loading(&self, node: &Node) -> Option<String> {
+        (self.health(node) == Health::Down && self.facts.of(node.id).is_loading)
+            .then(|| format!("{} is loading its data. Wait until it has finished", node.name()))
+    }
+
     pub(crate) fn departure(&self, node: &Node) -> Option<&'s Departure> {
         self.intent.departures.get(&node.id)
     }

@@ -316,6 +316,45 @@ fn a_small_replica_is_a_risk_until_a_larger_spare_takes_its_place() -> Result<()
     .map(drop)
 }
 
+/// Adds a node that answers LOADING during a full sync, for `delay_us` per key.
+fn add_slow_loader(cluster: &mut Cluster, delay_us: &str) -> Result<usize> {
+    cluster.add_node(&[("repl-diskless-load", "disabled"), ("key-load-delay", delay_us)])
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_spare_that_loads_slowly_takes_the_place_of_a_small_replica() -> Result<()> {
+    let mut cluster = start(1, &[("cluster-shards", "1")])?;
+    let writes = write(&cluster)?;
+    let small = wait_for_shape(&cluster, 1, 2)?["shards"][0]["replicas"][0].clone();
+    cluster[node_of(&cluster, &small)?].ok("CONFIG SET maxmemory 50mb")?;
+    let spare = add_slow_loader(&mut cluster, "1500")?;
+    wait_for_status(&cluster, "the spare replaces the replica", |status| {
+        status["shards"][0]["replicas"] == serde_json::json!([cluster.id(spare)])
+    })?;
+    verify(&cluster, writes)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rebalancing_is_accepted_while_a_replica_loads() -> Result<()> {
+    let mut cluster = start(1, &[])?;
+    let writes = write(&cluster)?;
+    let primary = node_of(&cluster, &wait_for_shape(&cluster, 1, 2)?["shards"][0]["primary"])?;
+    let replica = add_slow_loader(&mut cluster, "1000000")?;
+    wait_for_shape(&cluster, 1, 3)?;
+    cluster.replicate(replica, primary)?;
+    expect(&cluster, "CLUSTER STATUS", "is loading its data")?;
+    json(&cluster, "CLUSTER REBALANCE")?;
+    let status = json(&cluster, "CLUSTER STATUS")?;
+    let mut nodes = list(&status["nodes"]).iter();
+    assert!(
+        nodes.any(|node| node["id"] == cluster.id(replica) && node["in_sync"] == false),
+        "{status}"
+    );
+    verify(&cluster, writes)
+}
+
 #[test]
 #[ignore = "slow"]
 fn only_a_lasting_imbalance_moves_slots() -> Result<()> {

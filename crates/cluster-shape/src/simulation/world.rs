@@ -233,7 +233,7 @@ impl World {
         self.state.apply(1, &entry).unwrap();
     }
 
-    fn facts(&mut self) -> Facts {
+    pub(super) fn facts(&mut self) -> Facts {
         let mut history = std::mem::take(&mut self.history);
         let health = history.observe(
             &self.state,

@@ -144,7 +144,7 @@ impl Survey {
                     .get(&node.id)
                     .is_none_or(|report| report.failing_sync.is_none())
             })
-            .filter(|node| !self.facts.is_copy(state, node));
+            .filter(|node| !self.facts.is_copy(state, node) && !self.facts.of(node.id).is_loading);
         let syncs = behind.filter_map(|node| {
             Some(format!(
                 "{} is syncing with {}",

@@ -53,7 +53,7 @@ pub(super) struct NodeReport {
     pub keys: u64,
     pub used_bytes: u64,
     pub limit_bytes: u64,
-    /// True while the node loads its files or shuts down.
+    /// True while the node shuts down, or is a primary that loads its files.
     is_unavailable: bool,
     is_loading: bool,
     is_catching_up: bool,
@@ -162,7 +162,8 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
     cluster.view_owner.applied().await;
     let engine = &cluster.engine;
     let is_loading = engine.is_loading();
-    let is_unavailable = is_loading || engine.shutdown_elapsed().is_some();
+    // A load is part of a replica's sync. If the replica counted as down, the step that added it would be withdrawn.
+    let is_unavailable = is_loading && view.is_primary() || engine.shutdown_elapsed().is_some();
     // Read this before the keys are counted. Otherwise keys that were just deleted would look like the node's own.
     let is_deleting = cluster.is_discarding() || cluster.has_strays.load(Ordering::Acquire);
     let own = Arc::clone(engine);
