@@ -357,6 +357,28 @@ fn a_rebalancing_is_accepted_while_a_replica_loads() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_primary_is_drained_on_sigterm_while_its_only_replica_loads() -> Result<()> {
+    let mut cluster = start(3, &[("cluster-drain-on-sigterm", "yes"), ("save", "")])?;
+    let writes = write(&cluster)?;
+    json(&cluster, "CLUSTER SHAPE SHARDS auto MIN-SHARDS 2")?;
+    let shard = &wait_for_shape(&cluster, 3, 6)?["shards"][2];
+    let (primary, replica) = (
+        node_of(&cluster, &shard["primary"])?,
+        node_of(&cluster, &shard["replicas"][0])?,
+    );
+    cluster.kill(replica);
+    cluster.set_at_next_start(replica, "repl-diskless-load", "disabled");
+    cluster.set_at_next_start(replica, "key-load-delay", "1000000");
+    launch(&mut cluster, [replica])?;
+    expect(&cluster, "CLUSTER STATUS", "is loading its data")?;
+    terminate_together(&mut cluster, primary..primary + 1)?;
+    cluster[replica].ok("CONFIG SET key-load-delay 0")?;
+    wait_for_shape(&cluster, 2, 5)?;
+    verify(&cluster, writes)
+}
+
+#[test]
+#[ignore = "slow"]
 fn only_a_lasting_imbalance_moves_slots() -> Result<()> {
     let cluster = start(2, &[("cluster-shards", "2"), ("cluster-heal-delay", "1000")])?;
     let began = std::time::Instant::now();

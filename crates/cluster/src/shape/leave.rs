@@ -74,8 +74,9 @@ fn nodes_to_drain(view: &View, facts: &Facts) -> Result<Vec<NodeId>, &'static st
     let (mut leaving, mut staying): (Vec<NodeId>, Vec<NodeId>) =
         state.nodes.keys().partition(|id| facts.of(**id).wants_to_leave);
     let is_under_way = leaving.iter().any(|id| state.intent.is_draining(*id));
+    let can_take_over = |id: &NodeId| facts.of(*id).health > Health::Down && !facts.of(*id).is_loading;
     // During a drain, a node that restarts is no reason to give up.
-    staying.retain(|id| is_under_way || facts.of(*id).health > Health::Down);
+    staying.retain(|id| is_under_way || can_take_over(id));
     let would_stop =
         |group: &&NodeGroup| state.has_slots(group.id) && group.members().all(|id| !staying.contains(&id));
     let is_urgent = is_under_way || state.node_groups.values().any(|group| would_stop(&group));
