@@ -17,8 +17,10 @@ use crate::swarm::scenario::Step;
 use crate::swarm::session::{PASSWORD, command};
 use crate::wait::poll_until;
 
-/// The step `failback` tries its second failover for this long.
-const FAILBACK_WINDOW: Duration = Duration::from_secs(2);
+/// The time that each failover of the step `failback` may take until the old primary is a replica.
+const FAILBACK_WINDOW: Duration = Duration::from_secs(10);
+/// The same time during a network fault, which may prevent the failover until the steps have ended.
+const SHORT_FAILBACK_WINDOW: Duration = Duration::from_secs(2);
 
 pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     StepKind::new("bgsave", "", Node, |run, _, node| {
@@ -225,10 +227,21 @@ fn fail_over_and_back(run: &mut Run<'_>, step: &Step, primary: usize) -> Result<
         return Ok(false);
     }
     // The old primary refuses until it is a replica.
-    if poll_until(FAILBACK_WINDOW, || Ok(run.call(primary, "CLUSTER FAILOVER").ok()))?.is_none() {
+    if poll_until(failback_window(run), || {
+        Ok(run.call(primary, "CLUSTER FAILOVER").ok())
+    })?
+    .is_none()
+    {
         run.note("the old primary has not taken over again");
     }
     Ok(true)
+}
+
+fn failback_window(run: &Run<'_>) -> Duration {
+    match run.events.has_network_fault {
+        true => SHORT_FAILBACK_WINDOW,
+        false => FAILBACK_WINDOW,
+    }
 }
 
 fn promote(run: &mut Run<'_>, step: &Step, line: &str) -> Result<bool> {
@@ -236,8 +249,16 @@ fn promote(run: &mut Run<'_>, step: &Step, line: &str) -> Result<bool> {
     let Some(&replica) = replicas.iter().find(|replica| are_up(run, &[**replica])) else {
         return Ok(false);
     };
-    // The replica of a new cluster may still be syncing.
-    if run.info(replica, "INFO replication")?.get("master_link_status") != "up" && are_up(run, &run.nodes()) {
+    // The replica of a new cluster may still be syncing, and a `failback` only starts its second failover.
+    let timeout = match run.events.steps.last() == Some(&"failback") {
+        true => failback_window(run),
+        false => Duration::ZERO,
+    };
+    let is_linked = || {
+        let info = run.info(replica, "INFO replication")?;
+        Ok((info.get("master_link_status") == "up").then_some(()))
+    };
+    if are_up(run, &run.nodes()) && poll_until(timeout, is_linked)?.is_none() {
         return Ok(false);
     }
     run.begin_change();
