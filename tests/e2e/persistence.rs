@@ -13,6 +13,7 @@ mod current_servers;
 mod damaged_files;
 mod durability;
 mod extreme_values;
+mod log_readers;
 mod module_data;
 mod newer_types;
 mod rdb_round_trips;

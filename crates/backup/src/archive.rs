@@ -106,7 +106,8 @@ impl Archiver {
         })
     }
 
-    /// Records the new part of the log, and starts an upload if one is due. Runs on every cron tick.
+    /// Records the new part of the log, and starts an upload if one is due. Runs on every cron tick, and in between
+    /// if the log grows fast.
     pub fn tick(self: &Arc<Self>) {
         self.record(false);
     }
@@ -307,9 +308,14 @@ impl Archiver {
                 return Ok(()); // The next segment is the first one that follows this backup.
             }
             let segments = segment::list(store, manifest.time * 1000..=last.end_ms, Some(last.shard))?;
-            let chain = chain::of_shard(&manifest, &segments, last.shard, last.end_ms);
+            let reaches_last = |until_ms| {
+                chain::of_shard(&manifest, &segments, last.shard, until_ms)
+                    .is_some_and(|chain| chain.reaches(last))
+            };
+            // The first chain stops too early if another segment ends in the same millisecond.
+            let is_complete = reaches_last(last.end_ms) || reaches_last(last.end_ms + 1);
             let mut state = self.state.lock();
-            if chain.is_some_and(|chain| chain.reaches(last)) {
+            if is_complete {
                 tracing::info!(
                     backup = manifest.name,
                     "The log archive is complete since the newest backup"

@@ -48,6 +48,7 @@ use crate::clock::Clock;
 use crate::cold::ColdValues;
 use crate::definitions::SavedDefinitions;
 use crate::gate::Gate;
+use crate::log_growth::LogGrowth;
 use crate::observe::Observe;
 use crate::pubsub::PubSub;
 use crate::receipts::Receipts;
@@ -80,6 +81,8 @@ pub struct Engine {
     pub config: Config,
     /// The replication log.
     pub log: Arc<ReplicationLog>,
+    /// Asks for checks of the log's readers as the log grows.
+    pub log_growth: Arc<LogGrowth>,
     /// The connections.
     pub clients: Clients,
     /// Memory used by the connections.
@@ -184,9 +187,11 @@ impl Engine {
         listeners.add_for_keys(&tracking);
         let keyspace = Keyspace::new(databases, Keyspace::STRIPES);
         let waits = Waits::new(&keyspace.slow_commands);
+        let throttle = Arc::new(Throttle::new(waits.notifier(WaitReason::Throttle)));
         let engine = Self {
             keyspace,
             cold: ColdValues::default(),
+            log_growth: LogGrowth::watch(&log, &throttle),
             log,
             clients: Clients::default(),
             client_memory: ClientMemory::default(),
@@ -208,7 +213,7 @@ impl Engine {
             shutdown_since: Mutex::default(),
             reclaim,
             snapshot: Arc::default(),
-            throttle: Arc::new(Throttle::new(waits.notifier(WaitReason::Throttle))),
+            throttle,
             waits,
             gate: Gate::new(rows.event_loops),
             rows,

@@ -31,6 +31,7 @@ mod engine;
 pub mod execute;
 pub mod gate;
 pub mod locking;
+pub mod log_growth;
 pub mod memory;
 pub mod observe;
 pub mod pubsub;

@@ -25,9 +25,11 @@ pub enum Cause {
     SnapshotFull,
     /// The reserve is used up by values that wait to be freed or saved.
     Memory,
+    /// The log's readers have to be checked before it grows further. See [`crate::log_growth`].
+    LogGrowth,
 }
 
-const CAUSES: usize = 5;
+const CAUSES: usize = 6;
 /// The time for which brief throttling delays a writer, in ms.
 const BRIEF_DELAY_MS: u64 = 1;
 /// How often a replica's stream checks whether the disk or a full sync still stops it, in ms.
@@ -61,6 +63,11 @@ impl Throttle {
         self.on.load(Ordering::Relaxed) != 0
     }
 
+    /// Returns `true` if writers are throttled for this cause.
+    pub fn is_on_for(&self, cause: Cause) -> bool {
+        self.on.load(Ordering::Relaxed) & bit(cause) != 0
+    }
+
     /// Returns `true` if the current throttling blocks writers completely. Returns `false` if writers are only delayed
     /// briefly, or not throttled at all.
     #[inline]
@@ -79,8 +86,8 @@ impl Throttle {
 
     /// Returns the time for which a throttled replica stops applying its primary's stream, in ms.
     pub fn tick_ms(&self) -> u64 {
-        let snapshot = bit(Cause::Snapshot) | bit(Cause::SnapshotFull);
-        if self.on.load(Ordering::Relaxed) & !snapshot == 0 {
+        let brief = bit(Cause::Snapshot) | bit(Cause::SnapshotFull) | bit(Cause::LogGrowth);
+        if self.on.load(Ordering::Relaxed) & !brief == 0 {
             BRIEF_DELAY_MS
         } else {
             STREAM_POLL_INTERVAL_MS

@@ -631,11 +631,9 @@ impl Aof {
     pub fn balance(&self, persistence: &Persistence) {
         let behind = self.behind(persistence);
         let limit = MAX_UNSYNCED_BYTES.min(persistence.engine.share(Share::Log));
-        let on = behind > limit || (behind > limit / 2 && persistence.engine.throttle.is_on());
-        persistence
-            .engine
-            .throttle
-            .set(Cause::AppendOnlyFile, on && self.state() != AofState::Off);
+        let throttle = &persistence.engine.throttle;
+        let on = behind > limit || (behind > limit / 2 && throttle.is_on_for(Cause::AppendOnlyFile));
+        throttle.set(Cause::AppendOnlyFile, on && self.state() != AofState::Off);
     }
 
     // ---- the directory ----

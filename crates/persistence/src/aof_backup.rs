@@ -96,7 +96,7 @@ impl AofBackup {
         self.shared.lock().status.clone()
     }
 
-    /// Fails a backup whose disk is too slow for the writers. Runs on every tick.
+    /// Fails a backup whose disk is too slow for the writers. Runs on every tick, and in between if the log grows fast.
     pub fn cron(&self, engine: &Engine) {
         let lag_bytes = self.shared.lock().reader.as_ref().map(LogReader::behind);
         if lag_bytes.is_some_and(|bytes| bytes > engine.share(memory::Share::Log)) {

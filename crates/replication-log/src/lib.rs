@@ -16,8 +16,8 @@ pub use history::{
     FullSyncReason, History, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId, to_psync_offset,
 };
 pub use log::{
-    Extent, LogChunk, LogReader, LogRecord, LogWriter, OffsetGone, ReplicationLog, UnappliedPause,
-    UnappliedWriter,
+    Extent, GrowthWatcher, LogChunk, LogReader, LogRecord, LogWriter, OffsetGone, ReplicationLog,
+    UnappliedPause, UnappliedWriter,
 };
 pub use peer::{Introduction, ReplconfError, ReplconfOutcome, SnapshotContent};
 pub use position::{LogPosition, MAX_OFFSET};

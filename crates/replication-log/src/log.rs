@@ -14,7 +14,8 @@
 //!
 //! All readers share the same blocks, so memory use depends only on the slowest reader. The newest `keep` bytes
 //! (`repl-backlog-size`) are retained even if no reader needs them. The log also retains all unread data, without any
-//! limit. The code that owns a reader must therefore limit that reader's lag.
+//! limit. The code that owns a reader must therefore limit that reader's lag. A [`GrowthWatcher`] learns
+//! when that is necessary.
 //!
 //! Appending does not wake readers. The writer calls [`ReplicationLog::notify`] after each batch of commands.
 //!
@@ -67,6 +68,12 @@ impl Extent {
     pub fn stored(&self) -> u64 {
         self.end - self.first
     }
+}
+
+/// Is told the size of the log at least once per block, whoever appends to it.
+pub trait GrowthWatcher: std::fmt::Debug + Send + Sync {
+    /// Receives [`Extent::end`] and [`Extent::held`]. The log is locked, so this must not block or use the log.
+    fn note_size(&self, end: u64, held_bytes: u64);
 }
 
 /// Size of a block of the log, in bytes. The size is small so that a log without readers fits in the CPU cache.
@@ -143,6 +150,7 @@ struct LogBlocks {
     readers: Vec<Arc<AtomicU64>>,
     /// Number of times the log has been reset. A reset invalidates all existing readers.
     generation: u64,
+    watcher: Option<Arc<dyn GrowthWatcher>>,
 }
 
 impl ReplicationLog {
@@ -169,6 +177,11 @@ impl ReplicationLog {
             sleepers: Padded::default(),
             unapplied: Padded::default(),
         }
+    }
+
+    /// Sets the only watcher of the log's size.
+    pub fn set_watcher(&self, watcher: Arc<dyn GrowthWatcher>) {
+        self.inner.lock().watcher = Some(watcher);
     }
 
     /// Appends commands, preceded by a SELECT if the database has changed. Returns the new end offset.
@@ -482,6 +495,9 @@ impl ReplicationLog {
         let held = (inner.end() - first).saturating_sub(inner.keep as u64 + BLOCK as u64);
         if held != self.held_bytes() {
             self.held.store(held, Ordering::Relaxed);
+        }
+        if let Some(watcher) = &inner.watcher {
+            watcher.note_size(self.end_offset(), held);
         }
     }
 }

@@ -13,6 +13,7 @@ mod extensions;
 mod help;
 mod in_doubt;
 pub mod info;
+mod log_readers;
 mod net;
 mod panic_report;
 mod reconfigure;

@@ -17,16 +17,17 @@ use holdfast_persistence::saving;
 use holdfast_replication::files;
 use holdfast_storage::effects::Garbage;
 
-use crate::cron;
 use crate::net::workers;
 use crate::server::Server;
+use crate::{cron, log_readers};
 
-/// The event loops and the cron thread of a running server.
+/// The event loops and the background threads of a running server.
 pub(crate) struct Threads {
     pool: Arc<LoopPool>,
     cron: JoinHandle<()>,
     /// The cron thread runs until this is dropped.
     cron_runs: Sender<()>,
+    log_readers: JoinHandle<()>,
 }
 
 impl Threads {
@@ -55,6 +56,13 @@ impl Threads {
                 cron::run(&server, server.engine.rows.of(RowOwner::Cron), &cron_stop)
             })?
         };
+        let log_readers = {
+            let (server, requests) = (Arc::clone(server), server.engine.log_growth.start());
+            holdfast_base_threads::spawn("log-readers", move || {
+                let growth = &server.engine.log_growth;
+                growth.serve(&server.engine.log, &requests, || log_readers::check(&server));
+            })?
+        };
         let pool = workers::start(server)?;
         if let Some((cluster, transport)) = server.cluster.get().zip(transport) {
             let host = Arc::<Server>::downgrade(server);
@@ -66,6 +74,7 @@ impl Threads {
             pool,
             cron,
             cron_runs,
+            log_readers,
         })
     }
 
@@ -76,6 +85,8 @@ impl Threads {
         self.pool.join();
         drop(self.cron_runs);
         let _ended = self.cron.join();
+        server.engine.log_growth.stop();
+        let _ended = self.log_readers.join();
         if let Some(cluster) = server.cluster.get() {
             cluster.plane().stop();
         }

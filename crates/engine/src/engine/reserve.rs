@@ -75,6 +75,7 @@ impl Engine {
         self.client_memory
             .set_automatic_limit(self.share(Share::Clients), reserve::room());
         self.tracking.set_budget(self.cache_budget());
+        self.log_growth.set_share(self.share(Share::Log));
     }
 
     /// Keeps the process within its size. Call this on every tick. Returns `true` if only defragmentation can help.

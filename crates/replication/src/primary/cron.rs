@@ -53,7 +53,7 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
 
 /// Disconnects replicas whose lag exceeds `client-output-buffer-limit replica`. The limit does not apply while a
 /// replica catches up after starting a full sync. During that time, the primary throttles writers instead.
-fn limit_lag(replication: &Replication, steady_ms: i64) {
+pub fn limit_lag(replication: &Replication, steady_ms: i64) {
     let primary = &replication.primary;
     for replica in primary.replicas() {
         let lag = match replica.stage() {
@@ -80,13 +80,18 @@ fn limit_lag(replication: &Replication, steady_ms: i64) {
 /// Disconnects a replica for lagging by `lag` bytes.
 fn disconnect_lagging(replication: &Replication, replica: &AttachedReplica, lag: u64, steady_ms: i64) {
     let primary = &replication.primary;
+    // Several threads check the lag. Only the first one counts the disconnect.
+    let mut lagged = primary.lagged.lock();
+    if replica.client.is_killed() {
+        return;
+    }
     tracing::warn!(
         "Client {} scheduled to be closed ASAP for overcoming of output buffer limits: replica {} is {lag} bytes behind.",
         holdfast_engine::client::client_line(&replica.client, steady_ms),
         replica.name()
     );
     primary.counts.lagged.fetch_add(1, Ordering::Relaxed);
-    primary.lagged.lock().note(replica, steady_ms);
+    lagged.note(replica, steady_ms);
     let mut counters = Counters {
         output_limit_disconnections: 1,
         ..Counters::default()
