@@ -143,8 +143,11 @@ fn a_backup_on_a_hung_disk_fails_in_time() -> Result<()> {
     let file = server.dir().join("backupdir/appendonly.aof.1.incr.aof");
     assert!(file.exists());
     let hanging = Failing::begin(&server, "write,writev", Some(&file), "delay_enter=600s")?;
-    run(&server, &["DEBUG PAUSE-CRON 1"])?;
-    write(&server, CONTAINER_BYTES)?;
-    assert_has(&reply(&server, "BACKUP STATUS")?, "too slow");
-    hanging.end()
+    let status = run(&server, &["DEBUG PAUSE-CRON 1"])
+        .and_then(|()| write(&server, CONTAINER_BYTES))
+        .and_then(|()| reply(&server, "BACKUP STATUS"));
+    // The kernel may have killed the server.
+    hanging.abandon();
+    assert_has(&status?, "too slow");
+    Ok(())
 }
