@@ -269,6 +269,13 @@ impl<'r> Run<'r> {
         served?;
         if self.events.causes.contains(&Cause::KeyMigration) {
             let closed = steps::close_open_slots(self);
+            if closed
+                .as_ref()
+                .is_err_and(|error| steps::is_target_full(self, error))
+            {
+                self.note("the run ends, because a full shard cannot take the keys of an open slot");
+                return None;
+            }
             self.require(Check::Ending, "an open slot cannot be closed", closed)?;
         }
         let settled = self.settle();

@@ -98,6 +98,19 @@ pub(in crate::swarm) fn close_open_slots(run: &mut Run<'_>) -> Result<()> {
     })
 }
 
+/// Returns `true` if [`close_open_slots`] has failed with OOM, and the data of a primary does fill its `maxmemory`. Redis
+/// refuses the keys then too.
+pub(in crate::swarm) fn is_target_full(run: &Run<'_>, error: &anyhow::Error) -> bool {
+    let is_full = |node| {
+        run.info(node, "INFO memory").is_ok_and(|info| {
+            let limit = info.number("maxmemory");
+            limit > 0 && info.number("used_memory_dataset") >= limit / 100 * 99
+        })
+    };
+    format!("{error:#}").contains("Target instance replied with error: OOM")
+        && run.layout.shards.iter().any(|shard| is_full(shard.primary))
+}
+
 /// Returns each slot that a primary migrates or imports, with that node and, if it migrates the slot, the target.
 fn open_slots(run: &Run<'_>) -> Result<Vec<(u16, usize, Option<usize>)>> {
     let mut open = Vec::new();
