@@ -14,8 +14,8 @@
 //!
 //! All readers share the same blocks, so memory use depends only on the slowest reader. The newest `keep` bytes
 //! (`repl-backlog-size`) are retained even if no reader needs them. The log also retains all unread data, without any
-//! limit. The code that owns a reader must therefore limit that reader's lag. A [`GrowthWatcher`] learns
-//! when that is necessary.
+//! limit. The code that owns a reader must therefore limit that reader's lag. A [`GrowthWatcher`] can start
+//! those checks as the log grows.
 //!
 //! Appending does not wake readers. The writer calls [`ReplicationLog::notify`] after each batch of commands.
 //!
@@ -70,7 +70,7 @@ impl Extent {
     }
 }
 
-/// Is told the size of the log at least once per block, whoever appends to it.
+/// Observes the size of the log. The log calls it whenever an append completes a block, and when it drops old blocks.
 pub trait GrowthWatcher: std::fmt::Debug + Send + Sync {
     /// Receives [`Extent::end`] and [`Extent::held`]. The log is locked, so this must not block or use the log.
     fn note_size(&self, end: u64, held_bytes: u64);
