@@ -16,6 +16,8 @@ __all__ = ["Cluster", "HoldfastError", "Server", "binary"]
 _START_TIMEOUT_S = 60
 _POLL_INTERVAL_S = 0.002
 _PORT_ATTEMPTS = 5
+# The log tells when the server is ready.
+_FIXED_DIRECTIVES = {"logfile": "", "loglevel": "notice", "daemonize": "no"}
 # The kernel closes the shell's input even if Python is killed. The shell then stops the process and deletes its files.
 _CLEANUP_SCRIPT = 'read -r _; kill -s KILL "$1"; rm -rf -- "$2"'
 
@@ -78,13 +80,13 @@ class Server(_Instance):
     """One empty server. Each keyword is a directive, with `_` for `-`. Without `port`, it takes a free one."""
 
     def __init__(self, port=None, **directives):
+        if fixed := sorted(_FIXED_DIRECTIVES.keys() & directives.keys()):
+            raise ValueError(f"Remove {', '.join(fixed)}: the server must run in the foreground and write to log().")
         arguments = []
-        for name, value in {"bind": self.host, "save": "", "io_threads": 2, **directives}.items():
+        for name, value in {"bind": self.host, "save": "", "io_threads": 2, **directives, **_FIXED_DIRECTIVES}.items():
             if isinstance(value, bool):
                 value = "yes" if value else "no"
             arguments += [f"--{name.replace('_', '-')}", str(value)]
-        # The log tells when the server is ready.
-        arguments += ["--logfile", "", "--loglevel", "notice", "--daemonize", "no"]
         for attempts_left in reversed(range(1 if port else _PORT_ATTEMPTS)):
             self.port = port or self._free_port()
             try:
@@ -115,7 +117,13 @@ class Cluster(_Instance):
     def __init__(self, shards=1, replicas=2):
         arguments = ["demo", "--port=0", "--admin-port=0", f"--shards={shards}", f"--replicas={replicas}"]
         with self._starting(arguments, subprocess.Popen.terminate, stdout=subprocess.PIPE):
-            self.port = self._read()["port"]
+            state = self._read()
+            self.port, self._nodes_directory = state["port"], pathlib.Path(state["directory"])
+
+    def log(self):
+        """Returns what the demo has logged so far, and then the log of each node under its name."""
+        files = sorted(self._nodes_directory.glob("*/server.log"))
+        return super().log() + "".join(f"== {file.parent.name}\n{file.read_text(errors='replace')}" for file in files)
 
     def nodes(self, role=None):
         """Returns all nodes, or those with a role, as dictionaries with `name`, `address`, `port`, `pid` and `role`."""
@@ -134,7 +142,7 @@ class Cluster(_Instance):
     def _read(self):
         line = self._process.stdout.readline()
         if not line:
-            raise HoldfastError(f"The cluster is not running:\n{self.log()}")
+            raise HoldfastError(f"The cluster is not running:\n{super().log()}")
         state = json.loads(line)
         if state.get("error"):
             raise HoldfastError(state["error"])

@@ -46,3 +46,14 @@ def test_nothing_outlives_a_killed_python(start, tmp_path):
     while is_listening(port) or os.listdir(tmp_path):
         assert time.monotonic() < deadline
         time.sleep(0.01)
+
+
+def test_the_log_of_a_cluster_has_that_of_each_node():
+    with Cluster(replicas=2) as cluster:
+        assert cluster.log().count("Holdfast is starting") == 3
+        assert all(f"== {node['name']}\n" in cluster.log() for node in cluster.nodes())
+
+
+def test_a_directive_that_would_be_overridden_is_refused():
+    with pytest.raises(ValueError, match="logfile"):
+        Server(logfile="server.log")
