@@ -111,9 +111,17 @@ fn bind_each(
                 tracing::debug!(%address, error = %e, "skipping an optional address");
             }
             Err(e) => {
+                let remedy = match e.kind() {
+                    io::ErrorKind::AddrInUse => {
+                        ". Stop the program that uses this port, or choose another port"
+                    }
+                    _ => "",
+                };
                 return Err(io::Error::new(
                     e.kind(),
-                    format!("Could not create server TCP listening socket {address}:{port}: bind: {e}"),
+                    format!(
+                        "Could not create server TCP listening socket {address}:{port}: bind: {e}{remedy}"
+                    ),
                 ));
             }
         }

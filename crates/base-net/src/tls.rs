@@ -180,7 +180,7 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     if verifier.is_empty() && (outgoing || verifies_clients) {
         return Err(TlsError::Missing(
             "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or \
-             tls-auth-clients are enabled!",
+             tls-auth-clients are enabled! tls-auth-clients is on by default: set it to 'no' if clients have no certificates",
         ));
     }
     let own = identity(
