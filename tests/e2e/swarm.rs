@@ -35,6 +35,7 @@ scenarios!(planted, is_caught: agreement, atomicity, ending, eviction, loss, mem
 scenarios!(kept, finds_nothing_new:
     backup_of_a_cache,
     blackout_after_copied_files,
+    blocked_clients_with_skewed_clocks,
     broken_network,
     killed_primaries,
     kills_during_migrations,

@@ -105,13 +105,14 @@ impl Coordinator {
         self.requests.len() + self.decisions.len()
     }
 
-    pub fn begin(&mut self, age: u64, out: &Outbox) -> Result<TransactionId, Failure> {
+    pub fn begin(&mut self, age: u64, begun_ms: i64, out: &Outbox) -> Result<TransactionId, Failure> {
         if out.is_full() || (self.count() >= self.limits.coordinated && !seeded_bug!(NoLimitOnRequests)) {
             return Err(Failure::Full);
         }
         self.last_request += 1;
         let id = TransactionId {
             age,
+            begun_ms,
             coordinator: self.group,
             term: self.term,
             request: self.last_request,

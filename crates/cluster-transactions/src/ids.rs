@@ -22,8 +22,11 @@ pub struct Term {
 /// Names one attempt of a request. The order of ids is their priority: the smaller id is the *older* transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionId {
-    /// The time at which the request first arrived, in any unit that all nodes share. Clock errors affect only fairness.
+    /// The coordinator's logical clock (Lamport, 1978) when the request first arrived. A wall clock would not do: requests
+    /// of a node whose clock is ahead would be wounded again and again by later ones.
     pub age: u64,
+    /// The coordinator's wall clock at that moment, as Unix time in ms. It is only shown to operators.
+    pub begun_ms: i64,
     /// The node group that decides.
     pub coordinator: GroupId,
     /// The coordinator's term when the request began.
@@ -37,7 +40,15 @@ pub struct TransactionId {
 impl Ord for TransactionId {
     fn cmp(&self, other: &Self) -> Ordering {
         // A retry precedes its earlier attempts, so that it wounds the holds that they left behind.
-        let rest = |id: &Self| (id.coordinator, id.term, id.request, Reverse(id.attempt));
+        let rest = |id: &Self| {
+            (
+                id.coordinator,
+                id.term,
+                id.request,
+                Reverse(id.attempt),
+                id.begun_ms,
+            )
+        };
         self.age
             .cmp(&other.age)
             .then_with(|| rest(self).cmp(&rest(other)))

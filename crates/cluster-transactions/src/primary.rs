@@ -61,14 +61,14 @@ impl<S: Stripes> Primary<S> {
         }
     }
 
-    /// Begins a request that this node group coordinates. `age` becomes [`TransactionId::age`]. The request ends with
-    /// exactly one [`Action::Answer`].
+    /// Begins a request that this node group coordinates. The arguments become fields of its [`TransactionId`]. The request ends
+    /// with exactly one [`Action::Answer`].
     ///
     /// # Errors
     ///
     /// [`Failure::Full`] if a limit is reached.
-    pub fn begin(&mut self, age: u64) -> Result<TransactionId, Failure> {
-        self.coordinator.begin(age, &self.out)
+    pub fn begin(&mut self, age: u64, begun_ms: i64) -> Result<TransactionId, Failure> {
+        self.coordinator.begin(age, begun_ms, &self.out)
     }
 
     /// Takes holds and reads on the given node groups. The next call must wait for [`Action::Continue`].

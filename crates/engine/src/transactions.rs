@@ -44,6 +44,8 @@ pub struct Transactions {
     generation: AtomicU64,
     /// The generation whose prepared transactions have their holds.
     restored: AtomicU64,
+    /// The logical clock: the [`TransactionId::age`] of the next request.
+    next_age: AtomicU64,
     /// `Some` while this node is a primary.
     protocol: Mutex<Option<protocol::Protocol>>,
     /// The keys whose blocked clients could not be served because of a hold, by the holds that their commands need.
@@ -71,6 +73,16 @@ impl Transactions {
     /// Returns `true` if prepared transactions may lack their holds, because this node has just become a primary.
     fn is_restoring(&self) -> bool {
         self.restored.load(Ordering::SeqCst) != self.generation.load(Ordering::SeqCst)
+    }
+
+    /// Returns this node's logical clock, which is later than the age of every request that it has begun or got a message about.
+    pub fn next_age(&self) -> u64 {
+        self.next_age.load(Ordering::SeqCst)
+    }
+
+    /// Advances the logical clock to that of another node, unless it is later already.
+    pub fn advance_age(&self, next_age: u64) {
+        self.next_age.fetch_max(next_age, Ordering::SeqCst);
     }
 
     /// Remembers that the clients that are blocked on `keys` must be served once nothing conflicts with `needed`.

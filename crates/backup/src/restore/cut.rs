@@ -262,6 +262,7 @@ mod tests {
         let term = Term::default();
         let id = TransactionId {
             age: 0,
+            begun_ms: 0,
             coordinator: GROUPS[0],
             term,
             request: 0,

@@ -115,7 +115,7 @@ impl World {
         };
         // The clocks of the nodes differ.
         let age = self.now + 7 * group as u64;
-        let Ok(id) = self.process(node).machine.begin(age) else {
+        let Ok(id) = self.process(node).machine.begin(age, 0) else {
             return;
         };
         let written = plan

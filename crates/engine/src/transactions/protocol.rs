@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_transactions::{
@@ -160,11 +159,12 @@ impl Request {
     /// # Errors
     /// Fails if too many requests are running.
     pub fn begin(engine: &Arc<Engine>) -> Option<Result<Self, Failure>> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let now_ms = engine.now_ms();
         let mut protocol = engine.transactions.protocol.lock();
         let protocol = protocol.as_mut().filter(|p| Some(p.tenure) == engine.tenure())?;
         engine.transactions.note_use();
-        let begun = protocol.primary.begin(now.unwrap_or_default().as_micros() as u64);
+        let age = engine.transactions.next_age.fetch_add(1, Ordering::SeqCst);
+        let begun = protocol.primary.begin(age, now_ms);
         Some(begun.map(|id| {
             let (sender, events) = mpsc::unbounded_channel();
             protocol.requests.insert(id.request, sender);

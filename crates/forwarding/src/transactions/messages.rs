@@ -23,6 +23,8 @@ const MAX_EVENT_NAMES: usize = 1024;
 pub(super) struct Envelope {
     pub from: GroupId,
     pub to: GroupId,
+    /// The sender's logical clock. Every message has it, so that it also reaches the other coordinators that use the recipient's keys.
+    pub next_age: u64,
     pub body: Body,
 }
 

@@ -207,6 +207,7 @@ mod tests {
         };
         let id = TransactionId {
             age: 0,
+            begun_ms: 0,
             coordinator: group,
             term,
             request,
@@ -219,6 +220,7 @@ mod tests {
         Envelope {
             from: group,
             to: group,
+            next_age: 0,
             body: Body::Protocol(id, message),
         }
     }

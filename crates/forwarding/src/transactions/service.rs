@@ -238,7 +238,13 @@ impl Service {
         let Some(from) = self.term.as_ref().map(|term| term.group) else {
             return;
         };
-        let envelope = Envelope { from, to, body };
+        let next_age = self.forwarding.engine.transactions.next_age();
+        let envelope = Envelope {
+            from,
+            to,
+            next_age,
+            body,
+        };
         if to == from {
             return self.deliver(envelope);
         }
@@ -254,11 +260,20 @@ impl Service {
         }
     }
 
-    fn deliver(&mut self, Envelope { from, to, body }: Envelope) {
+    fn deliver(
+        &mut self,
+        Envelope {
+            from,
+            to,
+            next_age,
+            body,
+        }: Envelope,
+    ) {
         if self.term.as_ref().is_none_or(|term| term.group != to) {
             return;
         }
         let transactions = &self.forwarding.engine.transactions;
+        transactions.advance_age(next_age);
         let input = match body {
             Body::Protocol(id, mut message) => {
                 // The participant may have more room than this node. Only the reply to a read has content.

@@ -98,7 +98,7 @@ fn list(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             reply.bulk(value.as_bytes());
         }
         reply.bulk(b"age-ms");
-        reply.int(now_ms.saturating_sub_unsigned(id.age / 1000).max(0));
+        reply.int(now_ms.saturating_sub(id.begun_ms).max(0));
         reply.bulk(b"keys");
         reply.array(keys.len().min(MAX_SHOWN_KEYS));
         keys.iter()
