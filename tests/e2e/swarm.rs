@@ -41,6 +41,7 @@ scenarios!(kept, finds_nothing_new:
     kills_during_migrations,
     reshard_with_two_databases,
     only_voter_from_an_old_copy,
+    restart_with_full_memory,
     scripts_on_a_new_primary,
     shutdown_under_transactions,
     undo_during_a_partition

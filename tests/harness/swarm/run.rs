@@ -281,6 +281,9 @@ impl<'r> Run<'r> {
         let settled = self.settle();
         self.require(Check::Ending, "the nodes do not settle", settled)?;
         self.note("settled");
+        for (workload, name) in workloads.iter().zip(&names) {
+            report(shared, name, workload.make_room(&mut shared.session()));
+        }
         self.check_nodes(workloads);
         for (workload, name) in workloads.iter_mut().zip(&names) {
             report(shared, name, workload.verify(&mut shared.session()));

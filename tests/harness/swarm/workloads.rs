@@ -116,6 +116,11 @@ pub(super) trait Workload: Sync {
     /// Sends requests until [`Session::pause`] returns `false`.
     fn run(&self, client: usize, session: &mut Session<'_>) -> Result<()>;
 
+    /// Frees the memory that the checks need. The nodes have settled, and nothing has been checked yet.
+    fn make_room(&self, _session: &mut Session<'_>) -> Result<()> {
+        Ok(())
+    }
+
     /// Checks the data after the nodes have settled, and deletes what the next episode does not need.
     fn verify(&mut self, _session: &mut Session<'_>) -> Result<()> {
         Ok(())

@@ -26,6 +26,8 @@ pub(super) struct Fill {
     sent: AtomicUsize,
     /// Number of keys that existed at the start of the episode, and that were sent by then.
     at_start: (usize, usize),
+    /// Number of keys that were sent when memory was full, or 0. [`FREED_PERCENT`] of them are deleted.
+    sent_when_full: usize,
 }
 
 /// Returns `true` if the scenario has this workload, and the current episode is not before its first.
@@ -68,9 +70,8 @@ impl Workload for Fill {
                     }
                 }
             }
-            if is_full {
-                self.each_slot(session, "DEL", |number| number / DATA_SLOTS % 100 < FREED_PERCENT)?;
-            }
+            self.sent_when_full = if is_full { self.sent.load(Relaxed) } else { 0 };
+            self.make_room(session)?;
         }
         self.at_start = (self.count(session)?, self.sent.load(Relaxed));
         Ok(())
@@ -96,6 +97,12 @@ impl Workload for Fill {
             }
         }
         Ok(())
+    }
+
+    /// A restart can bring the deleted keys back, from a snapshot that was saved while memory was full.
+    fn make_room(&self, session: &mut Session<'_>) -> Result<()> {
+        let is_freed = |number| number < self.sent_when_full && number / DATA_SLOTS % 100 < FREED_PERCENT;
+        self.each_slot(session, "DEL", is_freed).map(drop)
     }
 
     fn verify(&mut self, session: &mut Session<'_>) -> Result<()> {
