@@ -49,6 +49,8 @@ const BACKUPS: &[(&str, &str)] = &[
     ),
 ];
 const CLUSTERS: &[(&str, &str)] = &[("cluster", ""), ("cluster-encrypted", "encryption-key-file=keys")];
+/// The data directory of a shard that has prepared `SET a 2`.
+const IN_DOUBT: &str = "transaction-in-doubt";
 /// Separates a command from its reply in a transcript.
 const ARROW: &str = " -> ";
 
@@ -107,6 +109,28 @@ fn a_node_starts_from_its_state_file() -> Result<()> {
             wait_for_cluster(&node)?;
             check(&node, &release.join(name).with_extension("txt"))?;
         }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_transaction_in_doubt_can_be_committed() -> Result<()> {
+    for release in releases()? {
+        let node = start_node(options(&release, "appendonly=yes").files_of(&release.join(IN_DOUBT)))?;
+        let mut client = node.connect()?;
+        client.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+        wait_for_cluster(&node)?;
+        let listed = client.command("CLUSTER TRANSACTIONS")?;
+        let id = listed
+            .elements()
+            .and_then(|all| all.first()?.elements()?.get(1)?.text());
+        client.text(&[
+            "CLUSTER",
+            "DECIDE",
+            id.context("no transaction is listed")?,
+            "COMMIT",
+        ])?;
+        assert_eq!(client.text(&["GET", "a"])?, "2");
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Writes the files of this release, with the commands in `commands.txt`. See docs/internals/releasing.md.
 
+use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::server::copy_folder;
 use holdfast_tests::words::quote;
 
@@ -24,6 +25,7 @@ fn manual_write_the_files_of_this_release() -> Result<()> {
     write_directories(&release)?;
     write_backups(&release)?;
     write_clusters(&release)?;
+    write_transaction_in_doubt(&release)?;
     write_configuration(&release)
 }
 
@@ -111,6 +113,19 @@ fn write_clusters(release: &Path) -> Result<()> {
         tar("-czf", &release.join(name), dir.path())?;
     }
     Ok(())
+}
+
+/// Keeps the AOF of a shard that has prepared its part of a transaction, but never got the decision.
+fn write_transaction_in_doubt(release: &Path) -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(2, 0).directive("appendonly", "yes"))?;
+    // The keys `b` and `a` are on the first and the second shard.
+    reply(cluster.server(0)?, "DEBUG EXIT-BEFORE announce")?;
+    let write = cluster.connect_standalone(0)?.command("MSET b 1 a 2");
+    ensure!(write.is_err(), "the coordinator has answered: {write:?}");
+    copy_folder(
+        &cluster.server(1)?.dir().join("appendonlydir"),
+        &release.join(IN_DOUBT).join("appendonlydir"),
+    )
 }
 
 /// Writes the directives of the reference, including those that it comments out.
