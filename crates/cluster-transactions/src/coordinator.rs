@@ -460,7 +460,7 @@ mod tests {
     fn a_request_starts_again_if_it_waits_for_a_group_that_has_left() {
         let [own, gone] = [0, 1].map(|byte| GroupId([byte; 20]));
         let ((mut coordinator, _), out) = (coordinator_of(own), &mut Outbox::new(own, 100));
-        let id = coordinator.begin(0, out).unwrap();
+        let id = coordinator.begin(0, 0, out).unwrap();
         coordinator.start(id, Step::Read, BTreeMap::from([(gone, Work::default())]), out);
         coordinator.give_up_on(gone, out);
         coordinator.tick(out);
@@ -475,7 +475,7 @@ mod tests {
     fn an_early_participant_is_kept_alive_during_quick_rounds_with_another() {
         let [own, early, busy] = [0, 1, 2].map(|byte| GroupId([byte; 20]));
         let ((mut coordinator, term), out) = (coordinator_of(own), &mut Outbox::new(own, 100));
-        let id = coordinator.begin(0, out).unwrap();
+        let id = coordinator.begin(0, 0, out).unwrap();
         for (round, group) in (1..).zip([early, busy, busy, busy, busy]) {
             coordinator.start(id, Step::Read, BTreeMap::from([(group, Work::default())]), out);
             coordinator.tick(out);
