@@ -46,13 +46,18 @@ const MAX_BUFFERED_REPLY_BYTES: usize = 1 << 20;
 const LARGE_CLIENT_BYTES: usize = 32 << 10;
 /// A part of the last reply to an evicted client.
 const EVICTED: &str = "more than the clients' share";
+/// A part of the error for a request that may have taken effect.
+const UNKNOWN_OUTCOME: &str = "may or may not";
+/// A write that no replica confirms fails after `cluster-node-timeout` or `cluster-transaction-timeout`, which are at least 5 s
+/// here. That wait may have begun with an earlier write.
+const LONG_WAIT_FOR_REPLICAS: Duration = Duration::from_secs(4);
 const MAX_REDIRECTIONS: usize = 16;
 /// An episode keeps at most this many suspicions with the same symptom and excuses.
 const MAX_REPETITIONS: usize = 2;
 
 /// The documented errors: a part of the text, whether the request certainly had no effect, and the possible causes.
 const ERRORS: &[(&str, bool, &[Cause])] = &[
-    ("may or may not", false, &[Outage]),
+    (UNKNOWN_OUTCOME, false, &[Outage]),
     ("The node that ran the command was lost", false, &[Outage]),
     ("The lease of this node expired", false, &[Outage]),
     ("command while the cluster is down", false, &[Outage]),
@@ -152,6 +157,8 @@ pub(super) struct Connection<'s> {
     is_impatient: bool,
     /// True once a request has had [`LARGE_CLIENT_BYTES`].
     is_large: bool,
+    /// When the latest request was sent.
+    sent_at: Instant,
     /// Number of push messages that have arrived among replies.
     pub skipped_pushes: usize,
 }
@@ -265,6 +272,7 @@ impl Shared {
             client,
             is_impatient: false,
             is_large: false,
+            sent_at: Instant::now(),
             skipped_pushes: 0,
         })
     }
@@ -524,6 +532,7 @@ impl Connection<'_> {
         commands
             .iter()
             .for_each(|words| encode_command(words, &mut bytes));
+        self.sent_at = Instant::now();
         self.is_large |= bytes.len() >= LARGE_CLIENT_BYTES;
         self.client.send_raw(&bytes)
     }
@@ -601,6 +610,9 @@ impl Connection<'_> {
         let mut excuses = causes.to_vec();
         if *part == EVICTED && self.is_large {
             excuses.push(ReserveFull);
+        }
+        if [UNKNOWN_OUTCOME, "TRYAGAIN"].contains(part) && self.sent_at.elapsed() >= LONG_WAIT_FOR_REPLICAS {
+            excuses.push(TooFewReplicas);
         }
         if causes.contains(&Outage) {
             excuses.push(NodeDown(self.node));
