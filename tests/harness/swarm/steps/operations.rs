@@ -312,7 +312,12 @@ fn has_abandoned_wasteful_request(run: &Run<'_>, node: usize) -> bool {
     let log = String::from_utf8_lossy(&log);
     let shutdown = log.rsplit("Received SIGTERM").next().unwrap_or_default();
     run.shared.has("wasteful")
-        && shutdown.contains("Nothing that was acknowledged is lost")
+        && [
+            "Nothing that was acknowledged is lost",
+            "The final save has completed",
+        ]
+        .iter()
+        .any(|claim| shutdown.contains(claim))
         && ["srandmember", "hrandfield", "zrandmember"]
             .iter()
             .any(|name| shutdown.contains(&format!("Exiting without waiting any longer for '{name}'")))
