@@ -211,7 +211,7 @@ impl LoadCooler {
     pub fn cool_value(&mut self, key: &[u8], value: &mut Value) -> Option<ColdValue> {
         let max_bytes = Conditions::max_value_bytes(self.engine.memory_limit());
         if self.has_disk() && value.as_ref().is_long(max_bytes) {
-            ValueMut::of(value).cool_nodes(&mut |node| self.cool(b"", node));
+            ValueMut::of(value).cool_nodes(&mut |node| self.cool_node(node));
             return None;
         }
         self.cool(key, value.as_ref())
@@ -219,6 +219,19 @@ impl LoadCooler {
 
     /// Returns the value to insert instead of `value`, if any. May wait for the disk.
     pub fn cool(&mut self, key: &[u8], value: ValueRef<'_>) -> Option<ColdValue> {
+        self.give_to_tier(key, value).or_else(|| {
+            // The server that wrote the file has packed what did not fit on its disk, so this one must too.
+            let packs = self.is_cooling && self.has_disk() && self.engine.config.value_compression();
+            packs.then(|| self.engine.cold.tier.pack_value(key, value))?
+        })
+    }
+
+    /// Like [`Self::cool`], for a node of a long list or stream. It can only go to disk.
+    pub fn cool_node(&mut self, node: ValueRef<'_>) -> Option<ColdValue> {
+        self.give_to_tier(b"", node)
+    }
+
+    fn give_to_tier(&mut self, key: &[u8], value: ValueRef<'_>) -> Option<ColdValue> {
         let (engine, tier) = (&self.engine, &self.engine.cold.tier);
         if engine.config.cool_after_every_command() {
             return tier.cool_regardless(key, value);

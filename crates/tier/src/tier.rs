@@ -127,14 +127,17 @@ impl Tier {
     /// is too small, if it is larger than `max_bytes`, if it does not shrink, or if the disk is full or failing. May
     /// wait for the disk.
     pub fn cool(&self, key: &[u8], value: ValueRef<'_>, max_bytes: usize) -> Option<ColdValue> {
-        let max_bytes = if self.has_disk() {
-            max_bytes
-        } else {
-            MAX_PACKED_BYTES
-        };
-        let bytes =
-            Some(value.estimated_bytes()).filter(|bytes| (MIN_COLD_BYTES..=max_bytes).contains(bytes))?;
-        self.cool_from(key, value, bytes)
+        if !self.has_disk() {
+            return self.pack_value(key, value);
+        }
+        self.cool_from(key, value, bytes_to_cool(value, max_bytes)?)
+    }
+
+    /// Returns a hot value as a packed one, also if there is a disk. Returns `None` if the value is too small or too large, or if it
+    /// does not shrink.
+    pub fn pack_value(&self, key: &[u8], value: ValueRef<'_>) -> Option<ColdValue> {
+        let bytes = bytes_to_cool(value, MAX_PACKED_BYTES)?;
+        self.pack(key, ColdForm::of(value)?, &exact::encode(value), bytes)
     }
 
     /// Like [`Self::cool`], but for values of any size, and even if no memory is saved. Tests use this.
@@ -212,6 +215,11 @@ impl Tier {
         } = &mut *self.output.lock();
         writer.maintain(disk, compressor.dictionary(), has_freed);
     }
+}
+
+/// Returns the memory of a value, unless it is too small to go cold or exceeds `max_bytes`.
+fn bytes_to_cool(value: ValueRef<'_>, max_bytes: usize) -> Option<usize> {
+    Some(value.estimated_bytes()).filter(|bytes| (MIN_COLD_BYTES..=max_bytes).contains(bytes))
 }
 
 /// Loads the packed values of one dictionary.

@@ -64,6 +64,22 @@ fn a_file_larger_than_memory_loads_and_reading_it_all_keeps_it_packed() -> Resul
 }
 
 #[test]
+fn a_load_packs_the_values_that_do_not_fit_on_disk() -> Result<()> {
+    let source = Server::subject()?;
+    fill(&mut source.connect()?, 0..KEYS, 0)?;
+    source.connect()?.text(&["SAVE"])?;
+    let options = compressing()
+        .directive("tier-dir", "tier")
+        .directive("tier-max-size", "1")
+        .directive("maxmemory", &MAXMEMORY.to_string());
+    let server = Server::start(Role::Subject, &options.files_of(source.dir()))?;
+    let client = &mut server.connect()?;
+    assert!(tier(client, "packed_values")? > 0);
+    assert!(ask::counted_bytes(client)? <= MAXMEMORY);
+    verify(client, 0..KEYS, 0)
+}
+
+#[test]
 fn scan_cursors_survive_a_round_trip() -> Result<()> {
     let server = Server::start(
         Role::Subject,

@@ -100,7 +100,7 @@ impl LoadOptions {
 
     fn node_cooler(&self) -> Option<impl FnMut(ValueRef<'_>) -> Option<ColdValue> + use<>> {
         let mut cooler = self.cooler.clone().filter(LoadCooler::has_disk)?;
-        Some(move |node: ValueRef<'_>| cooler.cool(b"", node))
+        Some(move |node: ValueRef<'_>| cooler.cool_node(node))
     }
 
     fn open<R: Read>(&self, reader: R) -> Result<FileReader<R>, LoadError> {
