@@ -65,17 +65,24 @@ fn a_file_larger_than_memory_loads_and_reading_it_all_keeps_it_packed() -> Resul
 
 #[test]
 fn a_load_packs_the_values_that_do_not_fit_on_disk() -> Result<()> {
-    let source = Server::subject()?;
+    load_with_a_full_tier("no", MAXMEMORY).context("a snapshot")?;
+    // A replay learns that the disk is full only when memory is. Unpacked, the values take three times `maxmemory`.
+    load_with_a_full_tier("yes", 2 * MAXMEMORY).context("the commands of an AOF")
+}
+
+fn load_with_a_full_tier(appendonly: &str, max_bytes: u64) -> Result<()> {
+    let source = Server::start(Role::Subject, &Options::new().directive("appendonly", appendonly))?;
     fill(&mut source.connect()?, 0..KEYS, 0)?;
     source.connect()?.text(&["SAVE"])?;
     let options = compressing()
+        .directive("appendonly", appendonly)
         .directive("tier-dir", "tier")
         .directive("tier-max-size", "1")
         .directive("maxmemory", &MAXMEMORY.to_string());
     let server = Server::start(Role::Subject, &options.files_of(source.dir()))?;
     let client = &mut server.connect()?;
     assert!(tier(client, "packed_values")? > 0);
-    assert!(ask::counted_bytes(client)? <= MAXMEMORY);
+    assert!(ask::counted_bytes(client)? <= max_bytes);
     verify(client, 0..KEYS, 0)
 }
 

@@ -22,7 +22,7 @@ use holdfast_storage::cold::{ColdRead, ColdRef};
 use holdfast_storage::data::WarmError;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::Locked;
-use holdfast_tier::Conditions;
+use holdfast_tier::{Conditions, DiskStatus};
 use smallvec::SmallVec;
 
 use crate::Engine;
@@ -244,14 +244,15 @@ pub(crate) fn settle(
     }
 }
 
-/// Packs the values of a replayed command once half of the memory is used. A replay is much faster than the clients
-/// were, so its values would not become idle in time.
+/// Packs the values of a replayed command once half of the memory is used, unless they can move to disk. A replay is much
+/// faster than the clients were, so its values would not become idle in time.
 #[cold]
 fn pack_replayed(engine: &Engine, db: u32, entry: &CommandEntry, frame: &Frame<'_>, locked: &mut Locked<'_>) {
     let tier = &engine.cold.tier;
-    if engine.config.value_compression() && !tier.has_disk() && engine.is_over(engine.memory_limit() / 2) {
+    let has_room_on_disk = tier.has_disk() && tier.status() == DiskStatus::Ok;
+    if engine.config.value_compression() && !has_room_on_disk && engine.is_over(engine.memory_limit() / 2) {
         for key in keys_of(entry, frame) {
-            locked.cool(db, key, |value| tier.cool(key, value, 0));
+            locked.cool(db, key, |value| tier.pack_value(key, value));
         }
     }
 }
