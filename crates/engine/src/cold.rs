@@ -220,7 +220,7 @@ impl LoadCooler {
     /// Returns the value to insert instead of `value`, if any. May wait for the disk.
     pub fn cool(&mut self, key: &[u8], value: ValueRef<'_>) -> Option<ColdValue> {
         self.give_to_tier(key, value).or_else(|| {
-            // The server that wrote the file has packed what did not fit on its disk, so this one must too.
+            // A running server packs what does not fit on its disk. A load would otherwise need more memory than it did.
             let packs = self.is_cooling && self.has_disk() && self.engine.config.value_compression();
             packs.then(|| self.engine.cold.tier.pack_value(key, value))?
         })

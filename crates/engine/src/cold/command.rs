@@ -238,7 +238,7 @@ pub(crate) fn settle(
             // A changed value is not written to disk here, because that may wait. Writers wait for room instead.
             let packs = may_cool_changed && !tier.has_disk() && engine.config.value_compression();
             locked.cool(db, &key, |value| {
-                packs.then(|| tier.cool(&key, value, 0)).flatten()
+                packs.then(|| tier.pack_value(&key, value)).flatten()
             });
         }
     }
