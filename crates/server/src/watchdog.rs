@@ -178,7 +178,7 @@ fn force_exit(server: &Arc<Server>, row: usize) -> ! {
     let lost = if server.persistence.aof.state() == AofState::On {
         "Nothing that was acknowledged is lost".to_owned()
     } else if server.engine.shutdown.is_cancelled() {
-        "The final save has completed".to_owned()
+        "The final save has completed, or none was due".to_owned()
     } else {
         format!("{changes} changes since the last save are lost: the data is locked and cannot be saved")
     };
