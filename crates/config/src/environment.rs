@@ -5,7 +5,7 @@ use std::env;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use super::file::{ConfigError, Settings, read_all};
+use super::file::{ConfigError, Settings, read_limited};
 use super::{Config, Param, words};
 
 /// The environment variables that hold secrets, each with the directives that it sets. Each variable also has a `_FILE`
@@ -35,8 +35,13 @@ pub(super) fn read_defaults(settings: &mut Settings) -> Result<(), ConfigError> 
 pub(super) fn read_secrets(settings: &mut Settings) -> Result<(), ConfigError> {
     let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
     for (name, params) in SECRETS {
-        let secret = match (variable(&format!("{name}_FILE")), variable(name)) {
-            (Some(path), _) => read_secret_file(Path::new(&path))?,
+        let file_variable = format!("{name}_FILE");
+        let secret = match (variable(&file_variable), variable(name)) {
+            (Some(path), _) => read_secret_file(Path::new(&path)).map_err(|reason| ConfigError::Secret {
+                variable: file_variable,
+                path: path.into(),
+                reason,
+            })?,
             (None, Some(value)) => value.as_bytes().to_vec(),
             (None, None) => continue,
         };
@@ -52,18 +57,12 @@ pub(super) fn read_secrets(settings: &mut Settings) -> Result<(), ConfigError> {
 
 /// Reads a secret from a file and removes trailing line breaks. Fails if the file is empty, because an empty secret
 /// would disable authentication.
-fn read_secret_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
-    let unreadable = |reason: String| ConfigError::Unreadable {
-        path: path.to_path_buf(),
-        reason,
-    };
-    let mut file = std::fs::File::open(path).map_err(|error| unreadable(error.to_string()))?;
-    let mut secret = read_all(&mut file, path)?;
+fn read_secret_file(path: &Path) -> Result<Vec<u8>, String> {
+    let mut file = std::fs::File::open(path).map_err(|error| error.to_string())?;
+    let mut secret = read_limited(&mut file)?;
     while secret.pop_if(|byte| matches!(*byte, b'\n' | b'\r')).is_some() {}
     if secret.is_empty() {
-        return Err(unreadable(
-            "the file is empty, but it must contain a secret".to_owned(),
-        ));
+        return Err("the file is empty".to_owned());
     }
     Ok(secret)
 }

@@ -57,6 +57,16 @@ pub enum ConfigError {
         /// The operating system's error message.
         reason: String,
     },
+    /// The file that an environment variable names cannot be read, or is empty.
+    #[error("Can't read the secret in '{}': {reason}. Correct the file, or the variable {variable}", path.display())]
+    Secret {
+        /// The name of the variable, such as `HOLDFAST_PASSWORD_FILE`.
+        variable: String,
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with the file.
+        reason: String,
+    },
     /// A line is invalid.
     #[error(
         "\n*** FATAL CONFIG FILE ERROR (Holdfast {}) ***\nReading the {source_name}, at line {line}\n>>> '{}'\n{reason}{}",
@@ -396,18 +406,22 @@ fn obsolete(name: &[u8], args: usize) -> Result<&'static str, Fault> {
     Err(Fault::line(BAD_DIRECTIVE))
 }
 
-pub(super) fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, ConfigError> {
-    let unreadable = |reason: String| ConfigError::Unreadable {
+fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, ConfigError> {
+    read_limited(stream).map_err(|reason| ConfigError::Unreadable {
         path: path.to_path_buf(),
         reason,
-    };
+    })
+}
+
+/// Reads at most [`MAX_FILE_BYTES`]. The error says why the stream could not be read to its end.
+pub(super) fn read_limited(stream: &mut dyn Read) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     stream
         .take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut text)
-        .map_err(|error| unreadable(error_text(&error)))?;
+        .map_err(|error| error_text(&error))?;
     if text.len() as u64 > MAX_FILE_BYTES {
-        return Err(unreadable("larger than 16 megabytes".to_owned()));
+        return Err("larger than 16 megabytes".to_owned());
     }
     Ok(text)
 }

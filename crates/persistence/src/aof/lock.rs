@@ -7,6 +7,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use nix::unistd::Uid;
 
 /// Why the directory could not be locked.
 #[derive(Debug, thiserror::Error)]
@@ -17,7 +18,10 @@ pub enum LockError {
     )]
     Taken(String),
     /// The lock file cannot be created.
-    #[error("{0}: {1}")]
+    #[error(
+        "{0}: {1}. The append only file needs a directory that user ID {user} can write to: correct it, or set another `dir`",
+        user = Uid::effective()
+    )]
     Io(String, io::Error),
 }
 

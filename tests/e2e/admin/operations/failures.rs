@@ -1,4 +1,4 @@
-//! Tests what an operator sees in three situations: the server crashes, a directory is not writable, or the disk that
+//! Tests what an operator sees if the server crashes, a directory is not writable, a secret is missing, or the disk that
 //! holds the log file is full.
 
 use std::fs;
@@ -24,9 +24,18 @@ fn an_unwritable_directory_stops_a_server_that_must_save() -> Result<()> {
     assert_refused(&saving, &message);
     let tolerant = saving.directive("stop-writes-on-bgsave-error", "no");
     wait_for_log(&Server::start(Role::Subject, &tolerant)?, &message)?;
+    assert_refused(&cache.clone().directive("appendonly", "yes"), "set another `dir`");
     let server = Server::start(Role::Subject, &cache)?;
     assert!(server.connect()?.command("SAVE")?.is_error());
     wait_for_log(&server, &format!("(file {dir}/dump.rdb)"))
+}
+
+#[test]
+fn a_missing_secret_is_reported_with_its_variable() {
+    for variable in ["HOLDFAST_PASSWORD_FILE", "HOLDFAST_BUS_SECRET_FILE"] {
+        let options = Options::new().wrapper(&["env", &format!("{variable}=/missing")]);
+        assert_refused(&options, &format!("Correct the file, or the variable {variable}"));
+    }
 }
 
 #[test]
