@@ -26,7 +26,7 @@ use crate::acl::Acl;
 use crate::client::Client;
 use crate::execute::{self, Caller, Change, ChangeKind};
 use crate::locking::{self, add_stripes_of_queue};
-use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_stripes};
+use crate::registry::{CommandEntry, KeyPlan, LookupError, Registry, Run, locks_all_stripes};
 use crate::session::{ServerCommands, Session};
 use crate::worker::Worker;
 use crate::{Engine, blocking, memory};
@@ -210,6 +210,9 @@ impl Applier {
             }
             Err(error) => self.skip_command(error, raw),
         };
+        if self.w.packing.is_due() {
+            self.pack_written_values(None);
+        }
         if self.in_batch >= BATCH_COMMANDS {
             self.flush();
         }
@@ -505,6 +508,10 @@ impl Applier {
             no_touch: false,
             known: &[],
         };
+        // SWAPDB would move the values that wait to be packed to another database.
+        if self.w.source == Source::Replay && matches!(entry.keys, KeyPlan::All) {
+            self.pack_written_values(Some(locked));
+        }
         self.w.command.issuer.client_id = 0;
         self.w.command.issuer.tracker = None;
         loop {

@@ -4,6 +4,7 @@
 //! Must not know: how values are compressed or stored.
 
 pub mod command;
+pub(crate) mod replay;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

@@ -27,6 +27,7 @@ use rand::rngs::SmallRng;
 
 use crate::client::Client;
 use crate::clock::SteadyClock;
+use crate::cold::replay::PackingBatch;
 use crate::engine::eviction::Headroom;
 
 use crate::observe::Meter;
@@ -92,6 +93,8 @@ pub struct Worker {
     pub(crate) errors: u64,
     /// Chooses the keys to evict.
     pub(crate) evictor: Evictor,
+    /// The values that a replay has yet to pack.
+    pub(crate) packing: PackingBatch,
     /// The result of this thread's last comparison of memory use with `maxmemory`.
     pub headroom: Headroom,
     /// This worker's counters. They have not been added to the server's statistics yet.
@@ -330,6 +333,7 @@ impl Worker {
             steady: SteadyClock::default(),
             errors: 0,
             evictor: Evictor::default(),
+            packing: PackingBatch::default(),
             headroom: Headroom::default(),
             counters: Counters::default(),
             meter: Meter::default(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use holdfast_tests::ask;
+use holdfast_tests::client::Client;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
@@ -84,6 +85,35 @@ fn load_with_a_full_tier(appendonly: &str, max_bytes: u64) -> Result<()> {
     assert!(tier(client, "packed_values")? > 0);
     assert!(ask::counted_bytes(client)? <= max_bytes);
     verify(client, 0..KEYS, 0)
+}
+
+#[test]
+fn a_replay_does_not_unpack_a_collection_for_each_change() -> Result<()> {
+    const CHANGES: u64 = 2000;
+    let logging = |options: Options| options.directive("appendonly", "yes");
+    let source = Server::start(Role::Subject, &logging(Options::new()))?;
+    let client = &mut source.connect()?;
+    fill(client, 0..KEYS, 0)?;
+    let changes: Vec<_> = (0..CHANGES)
+        .map(|n| vec!["APPEND".to_owned(), "busy".to_owned(), format!("{n:0100}")])
+        .collect();
+    client.pipeline(&changes)?;
+    let digest = ask::digest(client)?;
+
+    let options = logging(compressing()).directive("maxmemory", &MAXMEMORY.to_string());
+    let server = Server::start(Role::Subject, &options.files_of(source.dir()))?;
+    let client = &mut server.connect()?;
+    let check = |client: &mut Client| -> Result<()> {
+        let unpacked = tier(client, "unpacked_values")?;
+        assert!(unpacked < CHANGES / 10, "{unpacked}");
+        assert!(ask::counted_bytes(client)? <= MAXMEMORY);
+        Ok(())
+    };
+    check(client)?;
+    assert_eq!(client.text(&["DEBUG", "LOADAOF"])?, "OK");
+    check(client)?;
+    assert_eq!(ask::digest(client)?, digest);
+    Ok(())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Lets an [`Applier`] wait for room and for values on disk while it holds no lock.
+//! Lets an [`Applier`] make room, and wait for room and for values on disk while it holds no lock.
 //!
 //! Must not know: where the commands come from.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 use holdfast_commands::spec::LogRole;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame};
 use holdfast_storage::cold::{ColdError, ColdRead};
-use holdfast_storage::keyspace::StripeSet;
+use holdfast_storage::keyspace::{Locked, StripeSet};
 
 use super::{Applier, find};
 use crate::cold::command::{needed_keys, queued, start_reads};
@@ -24,6 +24,15 @@ const READ_AHEAD_COMMANDS: usize = 128;
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Applier {
+    /// Packs the values that a replay has written and not packed yet. Call it after the last command, so that the server
+    /// starts within `maxmemory`. The caller either passes the lock of all stripes in `held`, or holds no lock.
+    pub fn pack_written_values(&mut self, held: Option<&mut Locked<'_>>) {
+        match held {
+            Some(locked) => self.w.packing.pack_locked(&self.w.engine, locked),
+            None => self.w.packing.pack_all(&self.w.engine),
+        }
+    }
+
     /// Waits until memory is within `maxmemory`, and until the values that a command needs have been read. Returns those
     /// reads. A timeout does not end the wait, because a logged command must not fail.
     pub(super) fn wait_for_disk(

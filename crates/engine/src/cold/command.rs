@@ -22,7 +22,7 @@ use holdfast_storage::cold::{ColdRead, ColdRef};
 use holdfast_storage::data::WarmError;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::Locked;
-use holdfast_tier::{Conditions, DiskStatus};
+use holdfast_tier::Conditions;
 use smallvec::SmallVec;
 
 use crate::Engine;
@@ -188,11 +188,11 @@ pub(crate) fn settle(
     frame: &Frame<'_>,
     locked: &mut Locked<'_>,
 ) {
-    if w.source == Source::Replay {
-        pack_replayed(&w.engine, db, entry, frame, locked);
-    }
     // Undoing a change needs the changed value hot.
     let may_cool_changed = !w.command.effects.journal.is_on() && !w.command.is_tentative();
+    if w.source == Source::Replay && w.packing.add(&w.engine, db, entry, frame) && may_cool_changed {
+        w.packing.pack_locked(&w.engine, locked);
+    }
     let warming = &mut w.command.effects.warming;
     if warming.warmed.is_empty() && warming.warmed_nodes.is_empty() && !w.settings.cools_after_every_command {
         return;
@@ -236,23 +236,14 @@ pub(crate) fn settle(
             locked.drop_packed_copy(db, &key);
         } else {
             // A changed value is not written to disk here, because that may wait. Writers wait for room instead.
-            let packs = may_cool_changed && !tier.has_disk() && engine.config.value_compression();
+            // A replay packs its values later, in batches.
+            let packs = may_cool_changed
+                && !tier.has_disk()
+                && engine.config.value_compression()
+                && w.source != Source::Replay;
             locked.cool(db, &key, |value| {
                 packs.then(|| tier.pack_value(&key, value)).flatten()
             });
-        }
-    }
-}
-
-/// Packs the values of a replayed command once half of the memory is used, unless they can move to disk. A replay is much
-/// faster than the clients were, so its values would not become idle in time.
-#[cold]
-fn pack_replayed(engine: &Engine, db: u32, entry: &CommandEntry, frame: &Frame<'_>, locked: &mut Locked<'_>) {
-    let tier = &engine.cold.tier;
-    let has_room_on_disk = tier.has_disk() && tier.status() == DiskStatus::Ok;
-    if engine.config.value_compression() && !has_room_on_disk && engine.is_over(engine.memory_limit() / 2) {
-        for key in keys_of(entry, frame) {
-            locked.cool(db, key, |value| tier.pack_value(key, value));
         }
     }
 }

@@ -289,6 +289,8 @@ pub fn load_parts(
         }
         loader.before += fs.len(path).map_err(|e| io_error(path, e))?;
     }
+    let locked = loader.held.as_mut().map(|(locked, _)| &mut **locked);
+    loader.applier.pack_written_values(locked);
     if let Some((_, effects)) = &mut loader.held {
         effects.ready.append(&mut loader.applier.take_ready());
     }
