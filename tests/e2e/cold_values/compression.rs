@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{Options, Role, Server};
@@ -88,7 +88,13 @@ fn load_with_a_full_tier(appendonly: &str, max_bytes: u64) -> Result<()> {
 }
 
 #[test]
-fn a_replay_does_not_unpack_a_collection_for_each_change() -> Result<()> {
+fn a_replay_does_not_unpack_a_value_for_each_change() -> Result<()> {
+    replay_many_changes("0").context("the value stays in its database")?;
+    replay_many_changes("1").context("SWAPDB moves the value")
+}
+
+/// Loads an AOF that is larger than memory, then changes one value many times, and at last moves it to `db`.
+fn replay_many_changes(db: &str) -> Result<()> {
     const CHANGES: u64 = 2000;
     let logging = |options: Options| options.directive("appendonly", "yes");
     let source = Server::start(Role::Subject, &logging(Options::new()))?;
@@ -98,20 +104,29 @@ fn a_replay_does_not_unpack_a_collection_for_each_change() -> Result<()> {
         .map(|n| vec!["APPEND".to_owned(), "busy".to_owned(), format!("{n:0100}")])
         .collect();
     client.pipeline(&changes)?;
+    if db != "0" {
+        client.text(&["SWAPDB", "0", db])?;
+    }
     let digest = ask::digest(client)?;
 
     let options = logging(compressing()).directive("maxmemory", &MAXMEMORY.to_string());
     let server = Server::start(Role::Subject, &options.files_of(source.dir()))?;
     let client = &mut server.connect()?;
+    client.text(&["SELECT", db])?;
     let check = |client: &mut Client| -> Result<()> {
         let unpacked = tier(client, "unpacked_values")?;
-        assert!(unpacked < CHANGES / 10, "{unpacked}");
-        assert!(ask::counted_bytes(client)? <= MAXMEMORY);
+        ensure!(unpacked < CHANGES / 10, "{unpacked} values were unpacked");
+        ensure!(ask::counted_bytes(client)? <= MAXMEMORY);
+        client.text(&["GET", "busy"])?;
+        ensure!(
+            tier(client, "unpacked_values")? > unpacked,
+            "the last value was not packed"
+        );
         Ok(())
     };
-    check(client)?;
+    check(client).context("at startup")?;
     assert_eq!(client.text(&["DEBUG", "LOADAOF"])?, "OK");
-    check(client)?;
+    check(client).context("with all stripes locked")?;
     assert_eq!(ask::digest(client)?, digest);
     Ok(())
 }
