@@ -143,6 +143,9 @@ pub(super) struct Session<'s> {
     is_admin: bool,
     /// See [`IMPATIENT_TIMEOUT`].
     pub is_impatient: bool,
+    /// True if replies may have [`LARGE_CLIENT_BYTES`]. The connection cannot tell, because it may be evicted while its reply
+    /// waits for the AOF or a replica. Set it before the first request.
+    pub has_large_replies: bool,
     /// The node that gets the requests whose owner is unknown or does not matter.
     entry: Option<usize>,
     owners: HashMap<u16, usize>,
@@ -155,7 +158,7 @@ pub(super) struct Connection<'s> {
     pub node: usize,
     client: Client,
     is_impatient: bool,
-    /// True once a request has had [`LARGE_CLIENT_BYTES`].
+    /// True once a request has had [`LARGE_CLIENT_BYTES`], or if replies may have as many.
     is_large: bool,
     /// When the latest request was sent.
     sent_at: Instant,
@@ -221,6 +224,7 @@ impl Shared {
             },
             is_admin: false,
             is_impatient: false,
+            has_large_replies: false,
             entry: None,
             owners: HashMap::new(),
             connections: HashMap::new(),
@@ -464,6 +468,7 @@ impl<'s> Session<'s> {
         let shared = self.shared;
         let mut connection = shared.connect(node)?;
         connection.is_impatient = self.is_impatient;
+        connection.is_large = self.has_large_replies;
         connection.finish_handshake()?;
         let is_limited = shared.has("limited-user") && !self.is_admin;
         let lines = [
@@ -547,7 +552,7 @@ impl Connection<'_> {
                 }
                 Ok(Some(reply)) => return Some(reply),
                 Ok(None) => self.report_silence(&join_short(words)),
-                Err(error) => self.report_close(&error),
+                Err(error) => self.report_close(&error.context(join_short(words))),
             }
             return None;
         }

@@ -175,6 +175,7 @@ impl Workload for Batches {
     /// The session reports a reply with an error for only one of the commands.
     fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
         let key = key(2, "batches");
+        session.has_large_replies = true;
         while session.pause(150) {
             let first = session.rng.random_range(0..Self::ELEMENTS / 2);
             let range = format!("{first} {}", first + 20);

@@ -70,6 +70,7 @@ impl LargeValues {
 impl Workload for LargeValues {
     fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
         let mut version = 0;
+        session.has_large_replies = true;
         while session.pause(200) {
             let number = session.rng.random_range(0..LARGE_KEYS);
             let key = Self::key(session, number);
