@@ -6,6 +6,7 @@
 //!
 //! Must not know: how data is sent to replicas.
 
+mod link_delay;
 pub mod messages;
 mod newcomers;
 pub mod rule;

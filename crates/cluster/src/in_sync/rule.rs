@@ -145,7 +145,7 @@ impl Record {
 #[derive(Debug, Default)]
 pub struct Rule {
     /// `clock_ms` is the caller's clock at the last call to `step`. `now_ms` is the time elapsed since the first call,
-    /// excluding long pauses of the process. Both are in ms.
+    /// excluding long pauses of the process and skipped time. Both are in ms.
     clock_ms: Option<u64>,
     now_ms: u64,
     /// Samples of (time, log end offset), oldest first.
@@ -166,6 +166,9 @@ impl Rule {
         let passed = passed.min(MAX_STEP_MS);
         self.now_ms += passed;
         let now = self.now_ms;
+        if self.past.back().is_some_and(|(at, _)| *at == now) {
+            self.past.pop_back();
+        }
         self.past.push_back((now, end));
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
             self.past.pop_front();
@@ -277,6 +280,11 @@ impl Rule {
             }
         }
         due
+    }
+
+    /// Leaves the time from the last [`Self::step`] until `clock_ms` out of every replica's lag.
+    pub fn skip_to(&mut self, clock_ms: u64) {
+        self.clock_ms = Some(clock_ms);
     }
 
     /// Returns the members that are late, but stay in the set because of `min-in-sync-replicas`. The primary must
@@ -433,6 +441,19 @@ mod tests {
         assert_eq!(due.remove, [node(1)]);
         assert!((LAG_MS..=LAG_MS + 2 * STEP_MS).contains(&after), "{after}");
         assert_eq!(run.step().remove, [node(1)], "until it is agreed on");
+    }
+
+    #[test]
+    fn skipped_time_is_no_lag_and_takes_no_memory() {
+        let mut run = Run::new(true);
+        run.step();
+        for _ in 0..1000 {
+            run.end += 1;
+            run.rule.skip_to(run.clock_ms + STEP_MS);
+            assert!(run.step().is_empty());
+        }
+        assert_eq!(run.rule.past.len(), 1);
+        assert_eq!(run.until_due().0, LAG_MS);
     }
 
     #[test]

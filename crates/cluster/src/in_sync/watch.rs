@@ -23,6 +23,7 @@ use holdfast_engine::wait::WaitReason;
 use holdfast_replication::primary::AttachedReplica;
 use parking_lot::Mutex;
 
+use super::link_delay::LinkDelay;
 use super::messages::{HeldMessages, OutgoingMessage};
 use super::newcomers::Newcomers;
 use super::rule::{Due, InSyncLimits, Replica, Rule};
@@ -51,6 +52,7 @@ struct Inner {
     rule: Rule,
     newcomers: Newcomers,
     aof_progress: AofProgress,
+    link_delay: LinkDelay,
     /// True while a proposal is in flight.
     is_proposing: bool,
     /// The time since which writes have been waiting for the removal of a replica, from `monotonic_ms`.
@@ -396,6 +398,13 @@ impl Inner {
             holdfast_cluster_state::monotonic_ms(),
             cluster.engine.log.last_change_offset(),
         );
+        let lagging = self.awaited.iter().filter(|awaited| awaited.received < end);
+        let links = lagging.filter_map(|awaited| awaited.replica.as_deref());
+        // A replica is not late while this node fails to serve its link. With `replication-acks none` it is,
+        // because answered writes then pile up without a copy, whoever is to blame.
+        if self.link_delay.is_any_delayed(links, clock_ms, max_lag_ms) && self.holds_replies {
+            self.rule.skip_to(clock_ms);
+        }
         let mut due = self.rule.step(clock_ms, end, limits, &replicas);
         // A worker that waits for a hung disk sends nothing to its replicas, so they only seem late. Removing them would
         // release no reply, and would leave no replica that can take over.

@@ -76,6 +76,8 @@ pub struct AttachedReplica {
     /// True from the start of a full sync until the replica has caught up. During that time, the primary keeps all data
     /// that it has not yet sent to the replica, and may throttle writers.
     is_catching_up: AtomicBool,
+    /// True from a call of [`Self::probe_link`] until the link's task runs.
+    has_pending_probe: AtomicBool,
     /// The replica's name in the cluster, when it connected.
     pub(super) node_name: Option<String>,
 }
@@ -115,6 +117,7 @@ impl AttachedReplica {
             has_snapshot: AtomicBool::new(false),
             place: AtomicU64::new(0),
             is_catching_up: AtomicBool::new(false),
+            has_pending_probe: AtomicBool::new(false),
             node_name: None,
         }
     }
@@ -234,6 +237,19 @@ impl AttachedReplica {
 
     pub(super) fn set_catching_up(&self, on: bool) {
         self.is_catching_up.store(on, Ordering::Release);
+    }
+
+    /// Wakes the task that serves this replica's link. Returns `false` if that task has not run since the previous call,
+    /// so that the primary has neither sent its log nor read an acknowledgement.
+    pub fn probe_link(&self) -> bool {
+        let has_run = !self.has_pending_probe.swap(true, Ordering::AcqRel);
+        self.client.waker.wake();
+        has_run
+    }
+
+    /// Records that the link's task runs. It must have registered its waker, or it could miss the next probe.
+    pub(super) fn answer_probe(&self) {
+        self.has_pending_probe.store(false, Ordering::Release);
     }
 
     /// Returns `true` if the replica counts toward `min-replicas-to-write`.

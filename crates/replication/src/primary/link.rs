@@ -494,6 +494,7 @@ impl ReplicaLink<'_> {
     /// Handles the replica's input and sends what the socket takes. Is ready when the connection must be closed.
     fn poll_transfer(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.session.client.waker.register(cx.waker());
+        self.replica.answer_probe();
         if self.session.client.is_killed() || self.poll_input(cx).is_ready() {
             return Poll::Ready(());
         }
