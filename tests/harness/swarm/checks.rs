@@ -30,8 +30,8 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Counters whose growth the checks report.
 #[derive(Default)]
 pub(super) struct SeenCounters {
-    /// Number of log lines about a nearly full reserve.
-    full_reserves: usize,
+    /// Number of log lines that contain each text.
+    log_lines: BTreeMap<&'static str, usize>,
     panics: BTreeSet<String>,
     oom_kills: BTreeMap<usize, u64>,
     /// `evicted_keys` of each process, by its `run_id`.
@@ -115,16 +115,27 @@ impl Run<'_> {
         }
     }
 
-    /// Notes [`ReserveFull`] if the logs show it for this episode.
-    pub fn note_full_reserve(&mut self) -> Result<()> {
-        let count = self
-            .machines
-            .log_lines(self.output, "the memory beside maxmemory was nearly full")?
-            .len();
-        if std::mem::replace(&mut self.seen.full_reserves, count) < count && self.shared.has("wasteful") {
+    /// Notes what wasteful clients have caused in this episode, according to the logs.
+    pub fn note_effects_of_waste(&mut self) -> Result<()> {
+        if !self.shared.has("wasteful") {
+            return Ok(());
+        }
+        if self.has_logged("the memory beside maxmemory was nearly full")? {
             self.cause(ReserveFull);
         }
+        // If replies wait for replicas, the primary's own delay must not make a replica late.
+        if self.shared.has("replication-acks=none min-in-sync-replicas")
+            && self.has_logged("No thread has been free to serve replica")?
+        {
+            self.cause(TooFewReplicas);
+        }
         Ok(())
+    }
+
+    /// Returns `true` if a node has logged `text` since the last call for that text.
+    fn has_logged(&mut self, text: &'static str) -> Result<bool> {
+        let count = self.machines.log_lines(self.output, text)?.len();
+        Ok(self.seen.log_lines.insert(text, count).unwrap_or(0) < count)
     }
 
     /// Reports the processes that have ended on their own, and the panics.

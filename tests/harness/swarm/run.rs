@@ -127,7 +127,7 @@ fn run_episodes(scenario: &Scenario, shared: &Shared, output: &Path) -> Result<R
         let mut features = shared.features.clone();
         run.events.steps.iter().for_each(|name| features.add(name));
         run.check_processes()?;
-        run.note_full_reserve()?;
+        run.note_effects_of_waste()?;
         let causes = run.causes(stopwatch);
         let general = causes
             .iter()
