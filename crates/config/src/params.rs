@@ -847,7 +847,7 @@ table! {
     TierDurable, tier_durable: bool => Directive::new("tier-durable", BOOL, "no",
         "Let an AOF rewrite refer to the values in `tier-dir` instead of copying them. A start then needs both directories.");
     TierMaxSize, tier_max_size: u64 => Directive::new("tier-max-size", MEMORY_U64, "0",
-        "Limit of the files in `tier-dir`, in bytes; 0 means half of the space that is free at the start.");
+        "Limit of the files in `tier-dir`, in bytes; 0 means half of the most free space at any start.");
     TierReadTimeout, tier_read_timeout: Duration => Directive::new("tier-read-timeout", millis(1, INT_MAX), "1000",
         "Milliseconds after which a read from `tier-dir` fails with IOERR.");
     TierSkipUnreadable, tier_skip_unreadable: bool => Directive::new("tier-skip-unreadable", BOOL, "no",

@@ -34,6 +34,8 @@ const SET_ASIDE_FOLDER: &str = "set-aside";
 /// Stores [`AofNeed`]: the file is missing, empty, or has this text.
 const MARKER_FILE: &str = "needed-by-aof";
 const MARKER_TEXT: &str = "The append only file refers to the segments in this directory.\n";
+/// Stores the result of [`SegmentFiles::default_max_bytes`] as a decimal number.
+const DEFAULT_LIMIT_FILE: &str = "default-max-size";
 
 /// Whether the base of the AOF refers to a segment or, for the directory, to any segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +84,9 @@ pub trait SegmentFiles: Debug + Send + Sync {
     fn remove(&self, id: u64) -> io::Result<()>;
     /// Returns the bytes that the file system has left.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// Returns the limit of all segments if none is configured: half of the most space that was free for them at any
+    /// start. Values that fitted before a restart therefore fit after it, although other files have grown.
+    fn default_max_bytes(&self) -> io::Result<u64>;
 }
 
 /// An open segment.
@@ -142,6 +147,14 @@ impl Directory {
         // This process may have created the directory. Otherwise the parent may be closed to it, or read-only.
         let _best_effort = self.path.parent().map(|parent| File::open(parent)?.sync_all());
         Ok(())
+    }
+
+    /// Replaces the contents of a small file in the directory. A crash may leave it empty.
+    fn write_durably(&self, path: &Path, text: &str) -> io::Result<()> {
+        let file = File::create(path)?;
+        file.write_all_at(text.as_bytes(), 0)?;
+        file.sync_all()?;
+        self.sync_names()
     }
 
     /// Returns the current path of a segment.
@@ -274,12 +287,7 @@ impl SegmentFiles for Directory {
                 result => result,
             };
         }
-        let marker = File::create(marker)?;
-        if need == AofNeed::Yes {
-            marker.write_all_at(MARKER_TEXT.as_bytes(), 0)?;
-        }
-        marker.sync_all()?;
-        self.sync_names()
+        self.write_durably(&marker, if need == AofNeed::Yes { MARKER_TEXT } else { "" })
     }
 
     fn remove(&self, id: u64) -> io::Result<()> {
@@ -290,6 +298,29 @@ impl SegmentFiles for Directory {
     fn free_bytes(&self) -> io::Result<u64> {
         let figures = statvfs(&self.path)?;
         Ok(u64::from(figures.blocks_available()) * u64::from(figures.fragment_size()))
+    }
+
+    #[allow(clippy::useless_conversion)] // as above
+    fn default_max_bytes(&self) -> io::Result<u64> {
+        let segment_bytes: u64 = self.list()?.iter().map(|file| file.bytes).sum();
+        let current = (self.free_bytes()? + segment_bytes) / 2;
+        let path = self.path.join(DEFAULT_LIMIT_FILE);
+        let stored = fs::read_to_string(&path).ok();
+        if let Some(stored) = stored.and_then(|text| text.trim().parse::<u64>().ok())
+            && stored >= current
+        {
+            // The directory may have been copied from a larger file system.
+            let figures = statvfs(&self.path)?;
+            let total_bytes = u64::from(figures.blocks()) * u64::from(figures.fragment_size());
+            return Ok(stored.min(total_bytes / 2).max(current));
+        }
+        if let Err(error) = self.write_durably(&path, &format!("{current}\n")) {
+            tracing::warn!(
+                "Cannot write {}: {error}. Set tier-max-size, or its default may be lower after a restart",
+                path.display()
+            );
+        }
+        Ok(current)
     }
 }
 

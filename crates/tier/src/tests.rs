@@ -88,6 +88,9 @@ impl SegmentFiles for Fake {
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(1 << 30)
     }
+    fn default_max_bytes(&self) -> io::Result<u64> {
+        Ok(1 << 29)
+    }
 }
 
 impl SegmentFile for Fake {

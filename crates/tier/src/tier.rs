@@ -32,7 +32,7 @@ pub struct TierSettings {
     pub compresses: bool,
     /// True to encrypt the segments.
     pub encrypts: bool,
-    /// The limit of all segments in bytes. 0 means half of the space that was free for them at the start.
+    /// The limit of all segments in bytes. 0 means [`SegmentFiles::default_max_bytes`].
     pub max_bytes: u64,
     /// The time after which a read fails.
     pub read_timeout: Duration,

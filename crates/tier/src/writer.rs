@@ -107,11 +107,9 @@ impl Disk {
         read_threads: usize,
         counters: &Arc<TierCounters>,
     ) -> io::Result<Self> {
-        let leftovers = files.list()?;
         Ok(Self {
-            default_max_bytes: (files.free_bytes()? + leftovers.iter().map(|file| file.bytes).sum::<u64>())
-                / 2,
-            leftovers: Mutex::new(leftovers),
+            default_max_bytes: files.default_max_bytes()?,
+            leftovers: Mutex::new(files.list()?),
             next_id: AtomicU64::new(rand::random::<u64>() >> 1),
             files,
             pool: ReadPool::start(read_threads, counters)?,

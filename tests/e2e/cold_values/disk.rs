@@ -42,7 +42,13 @@ fn more_data_than_memory_is_kept_without_eviction_and_the_files_stay_small() -> 
 
     client.text(&["FLUSHALL"])?;
     wait_until("the files are removed", || {
-        Ok(server.dir().join("tier").read_dir()?.count() == 1)
+        let is_segment = |file: &std::fs::DirEntry| file.path().extension() == Some("segment".as_ref());
+        Ok(!server
+            .dir()
+            .join("tier")
+            .read_dir()?
+            .flatten()
+            .any(|file| is_segment(&file)))
     })
 }
 

@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use anyhow::Result;
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
-use holdfast_tests::faults::{Failing, OnSmallDisk};
+use holdfast_tests::faults::{Failing, OnSmallDisk, SmallDisk};
 use holdfast_tests::replication::{assert_same, follow, wait_for_sync};
 use holdfast_tests::server::{Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -131,6 +131,22 @@ fn at_tier_max_size_the_policy_applies_until_keys_are_deleted() -> Result<()> {
     fill(client, 0..KEYS, 2)?;
     assert!(ask::number(client, "stats", "evicted_keys")? > 0);
     assert!(tier(client, "tier_file_bytes")? <= 9 << 20);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_restart_on_a_fuller_disk_keeps_the_default_limit() -> Result<()> {
+    let disk = SmallDisk::new(64 << 10)?;
+    let options = tiered().dir(disk.path()).wrapper(&disk.wrapper()?);
+    let limit_after_start = || -> Result<u64> {
+        let server = Server::start(Role::Subject, &options)?;
+        tier(&mut server.connect()?, "tier_max_bytes")
+    };
+    let first = limit_after_start()?;
+    assert!(first > 24 << 20, "{first}");
+    disk.fill()?;
+    assert_eq!(limit_after_start()?, first);
     Ok(())
 }
 

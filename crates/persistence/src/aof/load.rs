@@ -80,7 +80,7 @@ pub enum StartError {
     /// The values in `tier-dir` belong to an AOF that is not going to be loaded.
     #[error(
         "tier-dir holds values of an append only file, but {0}. Start with the dir and the settings of that file. \
-         If you no longer need that file, for example because a snapshot is newer, delete the files in tier-dir"
+         If you no longer need that file, for example because a snapshot is newer, delete the *.segment files in tier-dir"
     )]
     OrphanedTier(&'static str),
     /// The AOF's files could not be made durable.
