@@ -400,8 +400,8 @@ impl Inner {
         );
         let lagging = self.awaited.iter().filter(|awaited| awaited.received < end);
         let links = lagging.filter_map(|awaited| awaited.replica.as_deref());
-        // A replica is not late while this node fails to serve its link. With `replication-acks none` it is,
-        // because answered writes then pile up without a copy, whoever is to blame.
+        // Time in which this node does not serve a link is not counted as lag. With `replication-acks none`, it is
+        // counted, because the primary keeps answering writes that no replica has.
         if self.link_delay.is_any_delayed(links, clock_ms, max_lag_ms) && self.holds_replies {
             self.rule.skip_to(clock_ms);
         }
