@@ -5,7 +5,8 @@
 //! replica                                      primary
 //!                                              (at shutdown: asks an in-sync replica to start)
 //! sends a request with its log offset     ->   pauses writes, like CLIENT PAUSE WRITE
-//! repeats it until the outcome is known   ->   once the replica has caught up: blocks all writes
+//! repeats it until the outcome is known   ->   waits until the in-sync replicas have caught up or are removed
+//!                                              once the requester has caught up: blocks all writes
 //!                                              gets the failover committed
 //! becomes the primary                          becomes a replica; redirects paused clients to the new primary
 //! ```
@@ -74,6 +75,7 @@ pub struct ManualFailover {
 struct ActiveFailover {
     to: NodeId,
     epoch: u64,
+    started_at: Instant,
     last_request_at: Instant,
     /// True while the failover is being committed.
     is_committing: bool,
@@ -335,6 +337,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         ActiveFailover {
             to: request.to,
             epoch: request.epoch,
+            started_at: Instant::now(),
             last_request_at: Instant::now(),
             is_committing: false,
             stop: WriteStop::paused(&cluster.engine, StopCause::ClusterFailover),
@@ -344,7 +347,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         return;
     }
     now.last_request_at = Instant::now();
-    if close_log_if_received(cluster, request, &now.stop) {
+    if close_log_if_received(cluster, request, now) {
         now.is_committing = true;
         propose_failover(cluster, &view, request);
     }
@@ -359,8 +362,9 @@ fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
 }
 
 /// Blocks all further writes and returns `true` if the replica has the whole log. Returns `false` for a replica that is
-/// not replicating from this node, because its offset may refer to another primary's log.
-fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, stop: &WriteStop) -> bool {
+/// not replicating from this node, because its offset may refer to another primary's log, and while
+/// [`should_wait_for_replies`] holds.
+fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, failover: &ActiveFailover) -> bool {
     let _all = cluster.engine.keyspace.lock(&StripeSet::All);
     // Changes to function libraries are logged without taking a stripe lock, so they must be blocked separately.
     let _functions = cluster.engine.scripts.libraries.change();
@@ -368,10 +372,20 @@ fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, stop: &Wri
     let follows =
         replica.is_some_and(|replica| replica.stage() == ReplicaStage::Online && !replica.client.is_killed());
     let has_all = follows && cluster.engine.log.end_offset() == request.offset;
-    if has_all {
-        stop.close_log();
+    let is_ready = has_all && !should_wait_for_replies(cluster, failover);
+    if is_ready {
+        failover.stop.close_log();
     }
-    has_all
+    is_ready
+}
+
+/// Returns `true` if the failover should wait for replies that an in-sync replica delays. The role change would close
+/// their connections. The wait leaves the failover half of its time. A shutdown does not wait: it has far less time,
+/// and closes those connections anyway.
+fn should_wait_for_replies(cluster: &Cluster, failover: &ActiveFailover) -> bool {
+    cluster.engine.shutdown_elapsed().is_none()
+        && failover.started_at.elapsed() < cluster.engine.config.cluster_manual_failover_timeout() / 2
+        && cluster.in_sync.awaits_replica(cluster)
 }
 
 fn resume_writes(cluster: &Cluster, running: &mut Option<ActiveFailover>) {
@@ -476,6 +490,7 @@ mod tests {
         *manual_failover.running.lock() = Some(ActiveFailover {
             to: cluster.view().me,
             epoch: 6,
+            started_at: Instant::now(),
             last_request_at: Instant::now(),
             is_committing: true,
             stop,

@@ -186,6 +186,53 @@ fn a_planned_failover_closes_no_connection() -> Result<()> {
     Ok(())
 }
 
+/// Freezes one replica of node 0, and promotes the other while a write waits for the frozen one. Returns the cluster
+/// and the client that has sent the write.
+fn fail_over_beside_a_frozen_replica(lag_max_ms: &str, timeout_ms: &str) -> Result<(Cluster, Client)> {
+    let setup = Setup::standalone(1, 2)
+        .directive("cluster-node-timeout", "600000")
+        .directive("replica-lag-max", lag_max_ms)
+        .directive("cluster-manual-failover-timeout", timeout_ms);
+    let mut cluster = Cluster::start(setup)?;
+    let mut client = cluster.connect_standalone(0)?;
+    expect(&mut client, &[("INCR n", ":1")])?;
+    // A frozen Raft leader would also interrupt the primary's lease.
+    let (frozen, successor) = if cluster.leader() == Some(2) {
+        (1, 2)
+    } else {
+        (2, 1)
+    };
+    cluster.stop(frozen)?;
+    client.send(&["SET", "waiting", "1"])?;
+    wait_until("the successor has the write", || {
+        Ok(own_port(&cluster, successor)?
+            .text(&["INFO", "keyspace"])?
+            .contains("keys=2"))
+    })?;
+    wait_until("the successor is the primary", || {
+        own_port(&cluster, successor)?.command("CLUSTER FAILOVER")?;
+        Ok(cluster.primaries() == [successor])
+    })?;
+    Ok((cluster, client))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_planned_failover_waits_for_replies_that_another_replica_delays() -> Result<()> {
+    let (_cluster, mut client) = fail_over_beside_a_frozen_replica("2000", "120000")?;
+    assert_eq!(next(&mut client)?, "+OK");
+    expect(&mut client, &[("INCR n", ":2")])
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_planned_failover_does_not_wait_forever_for_another_replica() -> Result<()> {
+    let (_cluster, mut client) = fail_over_beside_a_frozen_replica("600000", "2000")?;
+    // The frozen replica is still in the in-sync set, so the write must not be acknowledged.
+    assert!(next(&mut client).is_err());
+    Ok(())
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_planned_failover_keeps_subscribers_whose_messages_wait() -> Result<()> {
