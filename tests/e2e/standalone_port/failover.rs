@@ -229,7 +229,8 @@ fn a_planned_failover_waits_for_replies_that_another_replica_delays() -> Result<
 fn a_planned_failover_does_not_wait_forever_for_another_replica() -> Result<()> {
     let (_cluster, mut client) = fail_over_beside_a_frozen_replica("600000", "2000")?;
     // The frozen replica is still in the in-sync set, so the write must not be acknowledged.
-    assert!(next(&mut client).is_err());
+    let error = format!("{:#}", next(&mut client).expect_err("the write gets no reply"));
+    assert!(error.contains("closed the connection"), "{error}");
     Ok(())
 }
 
