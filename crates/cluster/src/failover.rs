@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use holdfast_base_threads::control;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
+use holdfast_engine::gate::GateSource;
 use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::StripeSet;
@@ -379,13 +380,16 @@ fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, failover: 
     is_ready
 }
 
-/// Returns `true` if the failover should wait for replies that an in-sync replica delays. The role change would close
+/// Returns `true` if the failover should wait, because replies still wait for replicas. The role change would close
 /// their connections. The wait leaves the failover half of its time. A shutdown does not wait: it has far less time,
 /// and closes those connections anyway.
 fn should_wait_for_replies(cluster: &Cluster, failover: &ActiveFailover) -> bool {
-    cluster.engine.shutdown_elapsed().is_none()
-        && failover.started_at.elapsed() < cluster.engine.config.cluster_manual_failover_timeout() / 2
-        && cluster.in_sync.awaits_replica(cluster)
+    let engine = &cluster.engine;
+    let log_end = engine.gate.depends_on(engine.log.last_change_offset());
+    let confirmed = engine.gate.confirmed_by(GateSource::InSyncReplicas);
+    confirmed.is_some_and(|confirmed| confirmed < log_end)
+        && engine.shutdown_elapsed().is_none()
+        && failover.started_at.elapsed() < engine.config.cluster_manual_failover_timeout() / 2
 }
 
 fn resume_writes(cluster: &Cluster, running: &mut Option<ActiveFailover>) {

@@ -97,14 +97,6 @@ impl Watch {
         inner.rule.overdue().contains(&node) || inner.awaited.iter().any(is_disconnected)
     }
 
-    /// Returns `true` if replies may be waiting for a replica that has not acknowledged all writes.
-    pub fn awaits_replica(&self, cluster: &Cluster) -> bool {
-        let inner = self.0.lock();
-        let (gate, log) = (&cluster.engine.gate, &cluster.engine.log);
-        let log_end = gate.depends_on(log.last_change_offset());
-        inner.is_on && inner.awaited.iter().any(|awaited| awaited.received < log_end)
-    }
-
     /// Returns the number of replicas that are always slow.
     pub fn slow(&self) -> usize {
         self.0.lock().rule.slow().count()
