@@ -45,6 +45,12 @@ pub trait Stripes {
 
     /// Returns `true` if this node group owns the slot and has all its keys.
     fn serves(&self, slot: u16) -> bool;
+
+    /// Returns `true` if work outside the protocol must run before a transaction gets `wanted`. The server must poll again
+    /// when that work has run.
+    fn is_reserved(&self, _wanted: &Holds) -> bool {
+        false
+    }
 }
 
 /// The holds on the keys of one stripe, and the transactions that wait for them.

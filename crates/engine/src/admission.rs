@@ -187,15 +187,15 @@ pub fn admit(
         // Check that the keys of an optimistic read have not changed.
         Locked(l),  Client(s, _)                 => checks::unchanged(s, w, [(entry, *frame)], l);
         Locked(l),  Exec(s, queue)               => checks::unchanged(s, w, queued(queue), l);
+        // Check that the command overtakes no blocked client, before it queues for holds that this client needs.
+        Locked(_),  Client(s, _)                 => checks::not_promised(s, w, [(entry, *frame)]);
+        Locked(_),  Exec(s, queue)               => checks::not_promised(s, w, queued(queue));
+        Locked(_),  ScriptCall(s, script)        => checks::call_not_promised(s, script, w, entry, frame);
         // Check that no transaction over nodes holds the keys.
         Locked(_),  Client(s, _) | Script(s, _)  => checks::not_held(s, w, entry, frame);
         Locked(_),  Exec(s, queue)               => checks::queue_not_held(s, w, queue);
         Locked(_),  ScriptCall(s, script)        => checks::call_not_held(s, script, w, entry, frame);
         Locked(_),  Blocked(b)                   => checks::waiter_not_held(w, b, frame);
-        // Check that the command overtakes no blocked client.
-        Locked(_),  Client(s, _)                 => checks::not_promised(s, w, [(entry, *frame)]);
-        Locked(_),  Exec(s, queue)               => checks::not_promised(s, w, queued(queue));
-        Locked(_),  ScriptCall(s, script)        => checks::call_not_promised(s, script, w, entry, frame);
         // Check that no value has to come from disk. A single command does this when it runs.
         Locked(l),  Script(s, _)                 => checks::script_values(s, w, entry, frame, l);
         Locked(l),  Exec(s, queue)               => checks::queue_values(s, w, queue, l);

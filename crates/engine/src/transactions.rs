@@ -15,12 +15,11 @@ pub mod records;
 pub mod tentative;
 pub(crate) mod ticket;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use holdfast_base_notify::Notifier;
-use holdfast_cluster_transactions::{Holds, Mode, OpenRecords, TransactionId};
+use holdfast_cluster_transactions::OpenRecords;
 use parking_lot::Mutex;
 
 pub use holds::{add_hold, hold_mode};
@@ -28,12 +27,12 @@ pub use read_point::ReadPoint;
 pub use ticket::STILL_HELD;
 
 use crate::Engine;
-use holds::Turn;
 
 /// A key on which clients are blocked, with its database.
 pub type BlockedKey = (u32, Box<[u8]>);
 
-/// The holds, the open records and the protocol of this node. Lock order: stripes, `records`, `protocol`, a hold table.
+/// The holds, the open records and the protocol of this node. Lock order: stripes, `records`, `protocol`, the deferred
+/// waiters, a hold table.
 #[derive(Debug, Default)]
 pub struct Transactions {
     /// True once this node has had a hold or a record. Until then, commands check nothing else.
@@ -44,12 +43,10 @@ pub struct Transactions {
     generation: AtomicU64,
     /// The generation whose prepared transactions have their holds.
     restored: AtomicU64,
-    /// The logical clock: the [`TransactionId::age`] of the next request.
+    /// The logical clock: the age of the next request.
     next_age: AtomicU64,
     /// `Some` while this node is a primary.
     protocol: Mutex<Option<protocol::Protocol>>,
-    /// The keys whose blocked clients could not be served because of a hold, by the holds that their commands need.
-    deferred: Mutex<BTreeMap<Holds, BTreeSet<BlockedKey>>>,
     /// Notified when the protocol may have new actions.
     pub changed: Arc<Notifier>,
 }
@@ -83,25 +80,6 @@ impl Transactions {
     /// Advances the logical clock to that of another node, unless it is later already.
     pub fn advance_age(&self, next_age: u64) {
         self.next_age.fetch_max(next_age, Ordering::SeqCst);
-    }
-
-    /// Remembers that the clients that are blocked on `keys` must be served once nothing conflicts with `needed`.
-    pub(crate) fn defer_waiters(&self, needed: Holds, keys: impl Iterator<Item = BlockedKey>) {
-        self.deferred.lock().entry(needed).or_default().extend(keys);
-        self.changed.notify();
-    }
-
-    /// Takes the keys whose blocked clients have met a hold that has ended since, or that belongs to `holder`.
-    pub fn take_freed_waiters(&self, holder: Option<TransactionId>) -> Vec<BlockedKey> {
-        let is_free = |(target, mode): (&_, &Mode)| self.allows(Turn::Now(holder), target, *mode);
-        let mut freed = Vec::new();
-        self.deferred.lock().retain(|needed, keys| {
-            if needed.iter().all(is_free) {
-                freed.extend(std::mem::take(keys));
-            }
-            !keys.is_empty()
-        });
-        freed
     }
 }
 

@@ -186,6 +186,50 @@ fn the_oldest_waiter_is_served_first() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn competing_pops_do_not_starve_a_waiter() -> Result<()> {
+    let cluster = three_shards()?;
+    let (first, second) = (
+        &mut cluster.connect_standalone(0)?,
+        &mut cluster.connect_standalone(1)?,
+    );
+    let pusher = &mut cluster.connect_standalone(2)?;
+    // With fewer clients, the transactions over shards leave gaps between their holds.
+    let mut poppers = (0..48)
+        .map(|_| cluster.connect_standalone(2))
+        .collect::<Result<Vec<_>>>()?;
+    let wait_for_queues = |count| {
+        wait_until("the owner of the key knows the waiter", || {
+            Ok(number(&mut own_port(&cluster, 2)?, "clients", "total_blocking_keys")? == count)
+        })
+    };
+    let script = "return redis.call('LPOP', KEYS[1])";
+    for pop in [
+        &["LPOP", "a"][..],
+        &["EVAL", script, "1", "a"],
+        &["LMPOP", "2", "b", "a", "LEFT"],
+        &["EVAL", script, "2", "a", "b"],
+    ] {
+        for _ in 0..5 {
+            wait_for_queues(0)?;
+            first.send(&["BLPOP", "b", "a", "0"])?;
+            wait_for_queues(1)?;
+            second.send(&["BLPOP", "a", "0"])?;
+            wait_for_blocked(pusher, 2)?;
+            // The pops queue for the hold of the first client, and then pass it on among themselves.
+            expect(pusher, &[("RPUSH a 1 2", ":2")])?;
+            poppers.iter_mut().try_for_each(|popper| popper.send(pop))?;
+            for popper in &mut poppers {
+                let reply = next(popper)?;
+                ensure!(reply.contains("nil"), "{pop:?} has got {reply}");
+            }
+            assert_eq!([next(first)?, next(second)?], [r#"*2 "a" "1""#, r#"*2 "a" "2""#]);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_migration_invalidates_a_cached_missing_key() -> Result<()> {
     let cluster = three_shards()?;
     let (client, slot) = (&mut cluster.connect_standalone(1)?, slot_of(b"a"));

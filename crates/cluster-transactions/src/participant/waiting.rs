@@ -42,6 +42,10 @@ impl<S: Stripes> Participant<S> {
             if let State::Waiting { step, wanted, .. } = &part.state
                 && first_blocked(&mut self.stripes, id, wanted).is_none()
             {
+                if self.stripes.is_reserved(wanted) {
+                    self.has_changed = true;
+                    continue;
+                }
                 for target in wanted.keys() {
                     self.stripes.visit(target, |table| table.grant(id, target));
                 }

@@ -4,8 +4,12 @@
 //! stripes locked, and a transaction locks the stripes of its keys after it has the holds. The command therefore either
 //! sees the hold, or ends before the transaction uses the key.
 //!
+//! A blocked client that meets a hold is *deferred*. Once its keys are free, they are reserved for it until it is served.
+//! Otherwise transactions that follow each other without a gap would starve it.
+//!
 //! Must not know: how a command waits.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -19,7 +23,7 @@ use holdfast_storage::keyspace::Keyspace;
 use holdfast_storage::slot::key_slot;
 use parking_lot::Mutex;
 
-use super::Transactions;
+use super::{BlockedKey, Transactions};
 use crate::locking::keys_of;
 use crate::registry::CommandEntry;
 use crate::routing::SlotRouting;
@@ -32,6 +36,8 @@ pub(super) struct HoldTables {
     in_use: AtomicUsize,
     /// Set when a table may have lost a claim.
     has_changed: AtomicBool,
+    /// The keys whose blocked clients could not be served because of a hold, by the holds that their commands need.
+    deferred: Mutex<BTreeMap<Holds, BTreeSet<BlockedKey>>>,
 }
 
 /// The protocol's access to the tables and the cluster view.
@@ -55,6 +61,7 @@ impl Default for HoldTables {
             tables: (0..Keyspace::STRIPES).map(|_| Default::default()).collect(),
             in_use: AtomicUsize::new(0),
             has_changed: AtomicBool::new(false),
+            deferred: Mutex::default(),
         }
     }
 }
@@ -69,6 +76,20 @@ impl HoldTables {
 
     fn of_slot(&self, slot: u16) -> &(Mutex<HoldTable>, AtomicBool) {
         &self.tables[usize::from(slot) % Keyspace::STRIPES]
+    }
+
+    fn allows(&self, turn: Turn, target: &Target, mode: Mode) -> bool {
+        let tables = self.of(target).iter();
+        let mut in_use = tables.filter(|(_, is_in_use)| is_in_use.load(Ordering::SeqCst));
+        in_use.all(|(table, _)| match turn {
+            Turn::Last => table.lock().allows(target, mode),
+            Turn::Now(own) => table.lock().is_free_for(own, target, mode),
+        })
+    }
+
+    /// Returns `true` if no transaction but `holder` has a hold that conflicts with `needed`.
+    fn are_free(&self, needed: &Holds, holder: Option<TransactionId>) -> bool {
+        (needed.iter()).all(|(target, mode)| self.allows(Turn::Now(holder), target, *mode))
     }
 
     pub(super) fn visit(&self, target: &Target, mut visit: impl FnMut(&mut HoldTable)) {
@@ -96,6 +117,15 @@ impl Stripes for NodeStripes {
     fn serves(&self, slot: u16) -> bool {
         let view = self.routing.view();
         view.may_serve(slot) && !view.state.open_slots.contains_key(&slot)
+    }
+
+    fn is_reserved(&self, wanted: &Holds) -> bool {
+        let overlaps = |needed: &Holds| {
+            wanted.contains_key(&Target::Node)
+                || (needed.keys()).any(|target| *target == Target::Node || wanted.contains_key(target))
+        };
+        let deferred = self.tables.deferred.lock();
+        (deferred.keys()).any(|needed| overlaps(needed) && self.tables.are_free(needed, None))
     }
 }
 
@@ -126,13 +156,37 @@ impl Transactions {
     }
 
     pub(crate) fn allows(&self, turn: Turn, target: &Target, mode: Mode) -> bool {
-        let tables = self.tables.of(target).iter();
-        let mut in_use = tables.filter(|(_, is_in_use)| is_in_use.load(Ordering::SeqCst));
-        !self.is_restoring()
-            && in_use.all(|(table, _)| match turn {
-                Turn::Last => table.lock().allows(target, mode),
-                Turn::Now(own) => table.lock().is_free_for(own, target, mode),
-            })
+        !self.is_restoring() && self.tables.allows(turn, target, mode)
+    }
+
+    /// Remembers that the clients that are blocked on `keys` must be served once nothing conflicts with `needed`.
+    pub(crate) fn defer_waiters(&self, needed: Holds, keys: impl Iterator<Item = BlockedKey>) {
+        self.tables
+            .deferred
+            .lock()
+            .entry(needed)
+            .or_default()
+            .extend(keys);
+        self.changed.notify();
+    }
+
+    /// Returns `true` if [`Self::take_freed_waiters`] would return keys without a `holder`.
+    pub fn has_freed_waiters(&self) -> bool {
+        let deferred = self.tables.deferred.lock();
+        !self.is_restoring() && deferred.keys().any(|needed| self.tables.are_free(needed, None))
+    }
+
+    /// Takes the keys whose blocked clients have met a hold that has ended since, or that belongs to `holder`. This ends
+    /// their reservation, so the caller must serve them at once, and then notify [`Self::changed`].
+    pub fn take_freed_waiters(&self, holder: Option<TransactionId>) -> Vec<BlockedKey> {
+        let mut freed = Vec::new();
+        self.tables.deferred.lock().retain(|needed, keys| {
+            if !self.is_restoring() && self.tables.are_free(needed, holder) {
+                freed.extend(std::mem::take(keys));
+            }
+            !keys.is_empty()
+        });
+        freed
     }
 
     /// Returns `true` if the holds allow a data command, or the declared keys of a script.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_cluster_transactions::GroupId;
+use holdfast_engine::Engine;
 use holdfast_engine::blocking::probe::{Probe, ReportReady};
 use holdfast_engine::client::Client;
 use holdfast_engine::execute;
-use holdfast_engine::transactions::BlockedKey;
 use holdfast_engine::transactions::tentative::DataCommand;
 use holdfast_engine::worker::Worker;
 use tokio::sync::mpsc;
@@ -30,8 +30,6 @@ pub(super) enum ProbeInput {
     /// See [`Body::Wait`].
     Wait(GroupId, u64, Vec<Commands>),
     End(u64),
-    /// Serve the clients that are blocked on these keys.
-    Serve(Vec<BlockedKey>),
 }
 
 struct RemoteWait {
@@ -63,10 +61,6 @@ pub(super) async fn run(forwarding: Arc<Forwarding>, mut inputs: mpsc::Unbounded
             Some(Some(ProbeInput::End(id))) => {
                 with_worker(|w| waits.remove(&id).into_iter().for_each(|mut wait| wait.clear(w)))
             }
-            Some(Some(ProbeInput::Serve(keys))) => with_worker(|w| {
-                w.command.effects.ready.extend(keys);
-                execute::react(w);
-            }),
             None => with_worker(|w| {
                 due = None;
                 let is_over =
@@ -79,6 +73,17 @@ pub(super) async fn run(forwarding: Arc<Forwarding>, mut inputs: mpsc::Unbounded
         }
         due = due.or_else(|| (!waits.is_empty()).then(|| Instant::now() + RENEWAL_INTERVAL));
     }
+}
+
+/// Serves the blocked clients whose keys are no longer held. Each call needs its own task: one slow stripe must not keep
+/// the keys of later clients reserved.
+pub(super) async fn serve_freed_waiters(engine: Arc<Engine>) {
+    with_worker(|w| {
+        let freed = engine.transactions.take_freed_waiters(None);
+        w.command.effects.ready.extend(freed);
+        execute::react(w);
+    });
+    engine.transactions.changed.notify();
 }
 
 impl RemoteWait {

@@ -149,9 +149,8 @@ impl Service {
         if transactions.has_released() {
             self.forwarding.engine.waits.wake(WaitReason::Release);
         }
-        let deferred = transactions.take_freed_waiters(None);
-        if !deferred.is_empty() {
-            let _fails_only_at_shutdown = self.probes.send(ProbeInput::Serve(deferred));
+        if transactions.has_freed_waiters() {
+            event_loop::spawn(probes::serve_freed_waiters(Arc::clone(&self.forwarding.engine)));
         }
         let usage = transactions.with_primary(|primary| primary.usage());
         let is_waiting = |term: &Term| !term.actions.is_empty() || !term.barriers.is_empty();
