@@ -23,6 +23,8 @@ const DISTURBED_TIMEOUT: Duration = Duration::from_secs(2);
 /// The mean time for which all clients stay blocked. Some waits outlast the second after which shards renew them.
 const BLOCKED_MS: u64 = 600;
 const WAITERS: usize = 3;
+/// The number of clients that pop at the same time, right after the push that serves the waiters.
+const RIVALS: usize = 4;
 
 /// One connection publishes in several ways. A subscriber must get each message once and in order.
 pub(super) struct PubSub;
@@ -306,11 +308,20 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
     session.pause(BLOCKED_MS);
     let jobs = Vec::from_iter((0..WAITERS).map(|job| job.to_string()));
     let mut push = vec![command(&format!("RPUSH {queue} {}", jobs.join(" ")))];
-    if shared.has("one-address") && session.rng.random() {
-        // The waiters come first, so this finds nothing.
-        push.push(command(&format!("LPOP {queue}")));
+    // The waiters come first, so this finds nothing.
+    let (pop, mut rivals) = ([command(&format!("LPOP {queue}"))], Vec::new());
+    match shared.has("one-address").then(|| session.rng.random_range(0..3)) {
+        Some(0) => push.extend(pop.clone()),
+        Some(1) => rivals = (0..RIVALS).map(|_| session.open(&queue)).collect::<Option<_>>()?,
+        Some(_) | None => {}
     }
-    if session.call(&queue, &push).reply()?.text().is_some() {
+    let mut replies = vec![session.call(&queue, &push).reply()?];
+    rivals.iter_mut().try_for_each(|rival| rival.send(&pop))?;
+    for rival in &mut rivals {
+        let reply = rival.receive_reply(&pop[0])?;
+        replies.push(rival.judge(&pop, vec![reply]).reply()?);
+    }
+    if replies.iter().any(|reply| reply.text().is_some()) {
         shared.suspect(
             Check::Replies,
             "a pop overtakes blocked clients",
