@@ -2,10 +2,12 @@
 
 mod support;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::Server;
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_until, wait_within};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -375,6 +377,35 @@ fn a_primary_is_drained_on_sigterm_while_its_only_replica_loads() -> Result<()> 
     cluster[replica].ok("CONFIG SET key-load-delay 0")?;
     wait_for_shape(&cluster, 2, 5)?;
     verify(&cluster, writes)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_drain_on_sigterm_is_given_up_if_its_migration_keeps_failing() -> Result<()> {
+    let directives = [
+        ("cluster-drain-on-sigterm", "yes"),
+        ("cluster-slot-migration-max-rate", "1kb"),
+    ];
+    let mut cluster = start(2, &directives)?;
+    cluster.verify([write(&cluster)?])?;
+    json(&cluster, "CLUSTER SHAPE SHARDS auto MIN-SHARDS 1")?;
+    let shards = &wait_for_shape(&cluster, 2, 4)?["shards"];
+    let (primary, replica) = (
+        node_of(&cluster, &shards[1]["primary"])?,
+        node_of(&cluster, &shards[1]["replicas"][0])?,
+    );
+    cluster.kill(replica);
+    let mut client = cluster[primary].connect()?;
+    let mut server = cluster.take_server(primary)?;
+    server.signal(Signal::SIGTERM)?;
+    // The drain is given up 90 s after the fifth failure.
+    wait_within(Duration::from_secs(400), "the node exits", || {
+        let _fails_at_the_exit = client.command("CLUSTER CANCELSLOTMIGRATIONS");
+        Ok((!server.is_running()?).then_some(()))
+    })?;
+    let log = server.log();
+    assert!(log.contains("stays a member of the cluster: the step"), "{log}");
+    Ok(())
 }
 
 #[test]

@@ -40,11 +40,13 @@ async fn drain(cluster: &Arc<Cluster>) -> Result<(), String> {
     let first = cluster.view();
     check_room(&first.state, first.state.nodes.len().saturating_sub(1), 0)?;
     let has_left = || (cluster.view().state.cluster != first.state.cluster).then_some(());
-    let mut possible_at = Instant::now();
+    let (mut possible_at, mut blocked) = (Instant::now(), BlockedTime::default());
     loop {
+        let began = Instant::now();
         let _time_to_check = tokio::time::timeout(CHECK_INTERVAL, cluster.view_changed.until(has_left)).await;
         let asked_at = Instant::now();
-        let Survey { view, facts, .. } = Survey::take(cluster).await;
+        let survey = Survey::take(cluster).await;
+        let view = Arc::clone(&survey.view);
         if has_left().is_some() {
             cluster.view_owner.applied().await;
             return Ok(());
@@ -54,7 +56,7 @@ async fn drain(cluster: &Arc<Cluster>) -> Result<(), String> {
         if asked_at.elapsed() >= REPORT_TIMEOUT && is_patient && has_leader {
             continue; // a slow node would be mistaken for a stopped one
         }
-        let request = ShapeRequest::Drain(nodes_to_drain(&view, &facts)?, DepartureCause::Stop);
+        let request = ShapeRequest::Drain(nodes_to_drain(&view, &survey.facts)?, DepartureCause::Stop);
         match super::request(cluster, &request, view.state.intent.is_draining(view.me)).await {
             Ok(plan) => tracing::info!(
                 "Draining this node before it exits: {} steps remain",
@@ -65,6 +67,38 @@ async fn drain(cluster: &Arc<Cluster>) -> Result<(), String> {
             Err(error) => return Err(error.to_string()),
         }
         possible_at = Instant::now();
+        if let Ok(Some(obstacle)) = super::compute(move || survey.obstacle()).await
+            && blocked.add(began.elapsed(), &view.state) >= BLOCKED_TIMEOUT
+        {
+            return Err(obstacle);
+        }
+    }
+}
+
+/// The time for which an accepted drain has been blocked since slots last moved. It adds up, because each retry of a failing
+/// step looks like progress.
+#[derive(Default)]
+struct BlockedTime {
+    /// The number of slots of each shard.
+    slots: Vec<usize>,
+    total: Duration,
+}
+
+impl BlockedTime {
+    /// Returns the new total.
+    fn add(&mut self, time: Duration, state: &ClusterState) -> Duration {
+        let slots = Vec::from_iter(
+            state
+                .node_groups
+                .keys()
+                .map(|id| state.slots_of(*id).len())
+                .filter(|count| *count > 0),
+        );
+        if slots != self.slots {
+            (self.slots, self.total) = (slots, Duration::ZERO);
+        }
+        self.total += time;
+        self.total
     }
 }
 

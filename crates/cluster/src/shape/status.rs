@@ -54,15 +54,16 @@ fn steps(plan: &Plan) -> Value {
 }
 
 impl Survey {
-    fn status(
-        &self,
-        problems: &ClusterProblems,
-        first: Option<Step>,
-        leader: Option<NodeId>,
-        by_tls: bool,
-    ) -> Value {
-        let (state, intent) = (&self.view.state, &self.view.state.intent);
-        let (mut plan, running) = (Plan::new(state, &self.facts), self.running());
+    /// Returns the reason why the cluster makes no progress on its plan, as in CLUSTER STATUS. Runs the planner.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let (plan, is_working) = self.outlook(None);
+        plan.blocked.filter(|_| !is_working)
+    }
+
+    /// Returns the plan, which failing steps and syncs also block, and whether the cluster makes progress on it.
+    fn outlook(&self, first: Option<Step>) -> (Plan, bool) {
+        let state = &self.view.state;
+        let mut plan = Plan::new(state, &self.facts);
         plan.steps.splice(..0, first);
         let trouble = self.reports.values().find_map(|report| report.trouble.clone());
         let mut has_steps = !plan.steps.is_empty();
@@ -79,11 +80,25 @@ impl Survey {
                 .unwrap_or_default();
             plan.blocked = Some(others + failure);
         }
+        let is_working = trouble.is_none() && (has_steps || !self.running().is_empty());
+        plan.blocked = trouble.or(plan.blocked);
+        (plan, is_working)
+    }
+
+    fn status(
+        &self,
+        problems: &ClusterProblems,
+        first: Option<Step>,
+        leader: Option<NodeId>,
+        by_tls: bool,
+    ) -> Value {
+        let (state, intent) = (&self.view.state, &self.view.state.intent);
+        let (plan, is_working) = self.outlook(first);
         let summary = if intent.is_paused {
             "paused"
-        } else if trouble.is_none() && (has_steps || !running.is_empty()) {
+        } else if is_working {
             "working"
-        } else if trouble.is_some() || plan.blocked.is_some() {
+        } else if plan.blocked.is_some() {
             "blocked"
         } else if intent.shape.is_some() {
             "steady"
@@ -106,8 +121,8 @@ impl Survey {
             "paused": intent.is_paused,
             "leader": leader.as_ref().map(NodeId::as_str),
             "feature_level": state.feature_level,
-            "blocked": trouble.as_ref().or(plan.blocked.as_ref()),
-            "running": running,
+            "blocked": plan.blocked,
+            "running": self.running(),
             "steps": steps(&plan),
             "risks": risks(state, &self.facts),
             "shards": Value::from_iter(shards.iter().map(|(id, _)| self.shard(*id))),

@@ -21,6 +21,8 @@ use crate::wait::poll_until;
 const FAILBACK_WINDOW: Duration = Duration::from_secs(10);
 /// The same time during a network fault, which may prevent the failover until the steps have ended.
 const SHORT_FAILBACK_WINDOW: Duration = Duration::from_secs(2);
+/// The longest time from SIGTERM to the exit of a node whose drain fails: 90 s of being blocked, and the attempts in between.
+const FAILING_DRAIN_TIME: Duration = Duration::from_secs(240);
 
 pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     StepKind::new("bgsave", "", Node, |run, _, node| {
@@ -281,7 +283,11 @@ pub(super) fn restart(
         .for_each(|node| run.hit(*node, Some(Ending::Shutdown)));
     let stopwatch = run.shared.stalls.stopwatch();
     let shared = run.shared;
-    let statuses = run.machines.shut_down(nodes, || shared.is_late(stopwatch))?;
+    let may_drain = shared.has("cluster-drain-on-sigterm=yes");
+    let is_late = || {
+        shared.is_late(stopwatch) && (!may_drain || shared.stalls.has_exceeded(stopwatch, FAILING_DRAIN_TIME))
+    };
+    let statuses = run.machines.shut_down(nodes, is_late)?;
     for (&node, status) in nodes.iter().zip(statuses) {
         let symptom = match status {
             Some(status) if status.success() => continue,
