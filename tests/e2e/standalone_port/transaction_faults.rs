@@ -414,6 +414,40 @@ fn a_bank_sees_no_migration_and_no_planned_failover() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_script_does_not_miss_an_undeclared_key_of_an_open_slot() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(2, 0))?;
+    expect(&mut cluster.connect_standalone(0)?, &[("RPUSH b 1", ":1")])?;
+    for (node, mark) in [(1, "IMPORTING"), (0, "MIGRATING")] {
+        let command = format!("CLUSTER SETSLOT 3300 {mark} {}", cluster.id(1 - node));
+        let steps = [
+            (&command[..], "+OK"),
+            ("CONFIG SET cluster-transaction-timeout 1000", "+OK"),
+        ];
+        expect(&mut own_port(&cluster, node)?, &steps)?;
+    }
+    // The declared key is missing on the source, so the script is sent to the target, which does not have `b` yet.
+    let read = "EVAL return(redis.call('LLEN',ARGV[1])) 1 {b}new b";
+    for node in 0..2 {
+        let steps = [
+            (read, "-TRYAGAIN"),
+            (
+                "EVAL return(redis.call('RPUSH',ARGV[1],2)) 1 {b}new b",
+                "-TRYAGAIN",
+            ),
+            ("MULTI", "+OK"),
+            (read, "+QUEUED"),
+            ("EXEC", "-"),
+            ("EVAL return(redis.call('LLEN',ARGV[1])) 1 {b}new {b}new", ":0"),
+            ("EVAL return(redis.call('LLEN',ARGV[1])) 1 {b}new a", ":0"),
+            ("LLEN b", ":1"),
+        ];
+        expect(&mut cluster.connect_standalone(node)?, &steps)?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_backup_tears_no_transaction() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().to_str().context("a path")?;

@@ -55,15 +55,17 @@ pub(super) struct ScriptRules<'a> {
     pub(super) name: &'a str,
     /// The command that runs the script.
     pub(super) command: Frame<'a>,
+    /// The argument indices of the declared keys.
+    pub(super) key_arguments: std::ops::Range<usize>,
     /// Stripes of the script's declared keys.
     pub(super) declared: &'a StripeSet,
     /// The first few declared keys, so that a command on one of them need not hash it again.
     pub(super) first_keys: &'a [HashedKey<'a>],
     /// The value of `reserve-shares scripts`, in bytes.
     pub(super) memory_limit: usize,
-    /// The argument indices of the declared keys. `None` unless source analysis expects no other keys, and the script
-    /// has used no other key so far. While this is set, a slow script keeps only these keys locked, not their stripes.
-    pub proven_keys: Option<std::ops::Range<usize>>,
+    /// True if source analysis expects only the declared keys, and the script has used no other key so far. While this
+    /// is set, a slow script keeps only these keys locked, not their stripes.
+    pub are_keys_proven: bool,
 }
 
 /// Why a script was stopped. It is undone, and runs again from its start.
@@ -230,10 +232,14 @@ impl ScriptHost<'_, '_> {
 
     #[inline(always)]
     fn admit_locked(&mut self, entry: &'static CommandEntry, frame: &Frame<'_>) -> Result<(), Refusal> {
-        self.state.is_key_cleared = self.rules.proven_keys.is_some() || self.seen.has_whole_node;
+        self.state.is_key_cleared = self.rules.are_keys_proven || self.seen.has_whole_node;
+        // The source of an open slot has found only the declared keys missing. It may still have any other key.
+        let is_asking = self.session.asking;
+        self.session.asking = is_asking && (!self.session.is_standalone || self.declares_keys(entry, frame));
         let requester = Requester::ScriptCall(self.session, &mut self.state);
-        admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
-            .map_err(|denial| self.restart_after(denial))
+        let admitted = admit(Moment::Locked(self.locked), requester, self.w, entry, frame);
+        self.session.asking = is_asking;
+        admitted.map_err(|denial| self.restart_after(denial))
     }
 
     /// Restarts a script that has met a held key or a key of another node, or whose command must wait for the cluster.
@@ -324,9 +330,13 @@ impl ScriptHost<'_, '_> {
 
     /// Checks that a command uses only declared keys, if the locks rely on that. Otherwise, locks whole stripes again.
     fn check_declared_keys(&mut self, entry: &CommandEntry, frame: &Frame<'_>) {
-        let Some(declared) = self.rules.proven_keys.clone() else {
-            return;
-        };
+        if self.rules.are_keys_proven && !self.declares_keys(entry, frame) {
+            self.note_undeclared_key();
+        }
+    }
+
+    /// Returns `true` if the script has declared all keys of a command.
+    fn declares_keys(&mut self, entry: &CommandEntry, frame: &Frame<'_>) -> bool {
         let is_declared = |key: &[u8]| {
             if self
                 .rules
@@ -339,16 +349,14 @@ impl ScriptHost<'_, '_> {
             if self.sorted_keys.is_empty() {
                 let command = self.rules.command;
                 self.sorted_keys
-                    .extend(declared.clone().map(|index| command.arg(index)));
+                    .extend(self.rules.key_arguments.clone().map(|index| command.arg(index)));
                 self.sorted_keys.sort_unstable();
             }
             self.sorted_keys
                 .binary_search_by(|known| (*known).cmp(key))
                 .is_ok()
         };
-        if !locking::keys_of(entry, frame).into_iter().all(is_declared) {
-            self.note_undeclared_key();
-        }
+        locking::keys_of(entry, frame).into_iter().all(is_declared)
     }
 
     /// Locks the whole stripes of the declared keys for the rest of the run. Other clients may have used the other keys
@@ -356,7 +364,7 @@ impl ScriptHost<'_, '_> {
     #[cold]
     fn note_undeclared_key(&mut self) {
         self.seen.used_undeclared_key = true;
-        self.rules.proven_keys = None;
+        self.rules.are_keys_proven = false;
         self.locked.rejoin();
     }
 
@@ -537,7 +545,8 @@ impl Host for ScriptHost<'_, '_> {
         if self.session.remote.is_some() {
             return self.tick_remote();
         }
-        if let Some(keys) = self.rules.proven_keys.clone() {
+        if self.rules.are_keys_proven {
+            let keys = self.rules.key_arguments.clone();
             self.locked
                 .narrow(keys.map(|index| self.rules.command.arg(index)));
         }

@@ -267,11 +267,11 @@ impl ScriptRun<'_> {
                 kind: job.kind,
                 name: job.name,
                 command: job.command,
+                key_arguments: FIRST_KEY..FIRST_KEY + job.keys,
                 declared: self.declared,
                 first_keys: self.first_keys,
                 memory_limit: limit,
-                proven_keys: (job.learned.is_certain() && !self.state.in_exec)
-                    .then_some(FIRST_KEY..FIRST_KEY + job.keys),
+                are_keys_proven: job.learned.is_certain() && !self.state.in_exec,
             },
             state: ScriptState {
                 is_restricted: !call.session.is_unrestricted(),
