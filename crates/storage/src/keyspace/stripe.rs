@@ -202,6 +202,10 @@ impl Stripe {
     pub(super) fn join(&mut self, part: &mut Self, hash: impl Fn(&[u8]) -> u64) {
         for key in std::mem::take(&mut self.reserved) {
             part.move_key(&key, self, &hash);
+            // A table of versions that is younger than the split has not seen the changes in `part`.
+            if part.versions.get().map(Arc::as_ptr) != self.versions.get().map(Arc::as_ptr) {
+                self.note_version(&key);
+            }
         }
         self.logged_to = self.logged_to.max(part.logged_to);
         debug_assert!(

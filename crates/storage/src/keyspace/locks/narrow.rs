@@ -169,7 +169,7 @@ mod tests {
     use super::*;
     use crate::data::{Data, Expiry};
     use crate::effects::{Effects, Event};
-    use crate::keyspace::{WaitTicket, Waiting, WatchFlag};
+    use crate::keyspace::{WaitTicket, Waiting, WatchFlag, next_version};
 
     fn with_data<R>(locked: &mut Locked<'_>, run: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
         run(&mut Data::new(
@@ -215,6 +215,20 @@ mod tests {
             .map(|key| with_data(&mut whole, |data| data.expire_at_ms(key.as_bytes()).flatten()));
         assert_eq!(expiries, [Some(9), Some(9), Some(9), None]);
         assert_eq!((whole.logged_to(), keyspace.narrowing(0)), (8, None));
+    }
+
+    #[test]
+    fn a_change_is_recorded_if_the_first_version_query_came_after_the_split() {
+        let keyspace = Keyspace::new(2, 1);
+        let mut slow = keyspace.lock_one(0);
+        slow.narrow([&b"slow"[..]].into_iter());
+        let fast = keyspace.try_lock_keys(&[0], &[b"other"]).unwrap();
+        assert!(fast.may_have_changed_since(b"other", next_version()));
+        drop(fast);
+        let version = next_version();
+        set(&mut slow, b"slow");
+        drop(slow);
+        assert!(keyspace.lock_one(0).may_have_changed_since(b"slow", version));
     }
 
     #[test]
