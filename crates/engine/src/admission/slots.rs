@@ -6,7 +6,8 @@
 
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_stripes};
-use holdfast_commands::spec::Flags;
+use holdfast_commands::spec::{DatabaseArgs, Flags};
+use holdfast_commands::split::used_keys;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 
@@ -259,7 +260,14 @@ pub fn queue(
         .iter()
         .filter(|(entry, _)| !entry.spec.keys.is_empty())
         .filter_map(|(entry, owned)| Some((*entry, owned.frame()?)));
-    decide(session, w, locked, commands, None, RoutedFor::Transaction)?;
+    let decided = decide(session, w, locked, commands, None, RoutedFor::Transaction);
+    // `decide` looks for the keys of an open slot only in the selected database.
+    let selects = |(entry, _): &(&CommandEntry, _)| matches!(entry.spec.databases, DatabaseArgs::Named);
+    let is_open = w.router.as_ref().is_some_and(|router| router.open);
+    if is_open && session.is_standalone && queue.iter().any(selects) {
+        return Err(Redirect::CrossSlot);
+    }
+    decided?;
     for (entry, _) in queue.iter().filter(|(entry, _)| runs_script(entry)) {
         queued_script(w, entry.may_replicate())?;
     }
@@ -400,10 +408,23 @@ fn decide<'f>(
             is_handed_off |= stops.has_handoff() && stops.would_lose(hash.slot);
             routing.add(key, hash.slot, || key_lookup.exists(key, hash))?;
         }
+        // The lookup covers only the selected database. A request for another one waits until the slot is closed.
+        if session.is_standalone && routing.depends_on_keys() {
+            let keys = used_keys(entry.spec, &frame, session.db, engine.keyspace.databases());
+            if keys.iter().any(|key| key.db != session.db) {
+                return Err(Redirect::CrossSlot);
+            }
+        }
     }
     if session.is_standalone && by == RoutedFor::Transaction {
-        for (_, key) in session.watching.keys.keys() {
-            let hash = engine.keyspace.hash(key);
+        for (db, key) in session.watching.keys.keys() {
+            let (hash, key_lookup) = (
+                engine.keyspace.hash(key),
+                KeyLookup {
+                    db: *db,
+                    ..key_lookup
+                },
+            );
             routing.add(key, hash.slot, || key_lookup.exists(key, hash))?;
         }
     }

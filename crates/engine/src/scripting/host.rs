@@ -57,6 +57,8 @@ pub(super) struct ScriptRules<'a> {
     pub(super) command: Frame<'a>,
     /// The argument indices of the declared keys.
     pub(super) key_arguments: std::ops::Range<usize>,
+    /// The database in which the script has started.
+    pub(super) db: u32,
     /// Stripes of the script's declared keys.
     pub(super) declared: &'a StripeSet,
     /// The first few declared keys, so that a command on one of them need not hash it again.
@@ -233,9 +235,12 @@ impl ScriptHost<'_, '_> {
     #[inline(always)]
     fn admit_locked(&mut self, entry: &'static CommandEntry, frame: &Frame<'_>) -> Result<(), Refusal> {
         self.state.is_key_cleared = self.rules.are_keys_proven || self.seen.has_whole_node;
-        // The source of an open slot has found only the declared keys missing. It may still have any other key.
+        // The source of an open slot has found only the declared keys missing, and only in the first database.
+        // It may still have any other key.
         let is_asking = self.session.asking;
-        self.session.asking = is_asking && (!self.session.is_standalone || self.declares_keys(entry, frame));
+        self.session.asking = is_asking
+            && (!self.session.is_standalone
+                || (self.session.db == self.rules.db && self.declares_keys(entry, frame)));
         let requester = Requester::ScriptCall(self.session, &mut self.state);
         let admitted = admit(Moment::Locked(self.locked), requester, self.w, entry, frame);
         self.session.asking = is_asking;

@@ -268,6 +268,7 @@ impl ScriptRun<'_> {
                 name: job.name,
                 command: job.command,
                 key_arguments: FIRST_KEY..FIRST_KEY + job.keys,
+                db,
                 declared: self.declared,
                 first_keys: self.first_keys,
                 memory_limit: limit,
