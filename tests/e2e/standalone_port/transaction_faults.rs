@@ -440,6 +440,7 @@ fn no_request_misses_a_key_that_is_still_on_the_source_of_an_open_slot() -> Resu
             &["EVAL redis.call('SELECT',1);return(redis.call('LLEN',KEYS[1])) 1 {b}other"],
             &["MULTI", "SELECT 1", "LLEN {b}other", "EXEC"],
             &["MOVE {b}other 1"],
+            &["COPY b b DB 1"],
             &["EVAL return(redis.call('RPUSH',ARGV[1],2)) 1 {b}new b"],
         ] {
             let commands = Vec::from_iter(request.iter().map(|line| Vec::from_iter(line.split(' '))));
