@@ -46,6 +46,13 @@ pub struct RecordedCall {
     pub outcome: CallOutcome,
 }
 
+impl std::fmt::Display for RecordedCall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (start, end) = (self.start_us as f64 / 1e6, self.end_us as f64 / 1e6);
+        write!(f, "{start:.6} {end:.6} {:?} {:?}", self.outcome, self.operation)
+    }
+}
+
 /// Whether a call took effect, as far as the client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallOutcome {

@@ -134,14 +134,14 @@ impl Run<'_> {
 
     /// Returns `true` if a node has logged `text` since the last call for that text.
     fn has_logged(&mut self, text: &'static str) -> Result<bool> {
-        let count = self.machines.log_lines(self.output, text)?.len();
+        let count = self.machines.log_lines(&self.shared.output, text)?.len();
         Ok(self.seen.log_lines.insert(text, count).unwrap_or(0) < count)
     }
 
     /// Reports the processes that have ended on their own, and the panics.
     pub fn check_processes(&mut self) -> Result<()> {
         self.note_crashes();
-        for line in self.machines.panics(self.output)? {
+        for line in self.machines.panics(&self.shared.output)? {
             if self.seen.panics.insert(line.clone()) {
                 self.shared.suspect(Check::Replies, "a node panics", line, &[]);
             }

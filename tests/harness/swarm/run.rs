@@ -47,7 +47,6 @@ const KEY_FILE: &str = "KEY_FILE";
 pub(super) struct Run<'r> {
     pub scenario: &'r Scenario,
     pub shared: &'r Shared,
-    pub output: &'r Path,
     pub machines: Machines,
     /// One for each node, or none if the machine has no cgroups.
     pub cgroups: Vec<Cgroup>,
@@ -92,22 +91,23 @@ pub fn run(scenario: &Scenario, output: &Path) -> Result<Report> {
     let mut shared = Shared::new(scenario.features(), scenario.seed);
     shared.total_maxmemory = scenario.shape.shards * maxmemory(scenario, 0).unwrap_or_default() as usize;
     shared.settings.clone_from(&scenario.settings);
+    shared.output = output.to_owned();
     let shared = &shared;
     with_private_mounts(|| {
         std::thread::scope(|scope| {
             let watcher = scope.spawn(|| shared.stalls.watch());
             let report = {
                 let _stop = OnExit(|| shared.stalls.stop());
-                run_episodes(scenario, shared, output)
+                run_episodes(scenario, shared)
             };
             join(watcher).and(report)
         })
     })
 }
 
-fn run_episodes(scenario: &Scenario, shared: &Shared, output: &Path) -> Result<Report> {
+fn run_episodes(scenario: &Scenario, shared: &Shared) -> Result<Report> {
     let mut report = Report::default();
-    let mut run = match Run::start(scenario, shared, output) {
+    let mut run = match Run::start(scenario, shared) {
         Ok(run) => run,
         Err(error) => {
             shared.suspect(Check::Restart, "the nodes do not start", last_lines(&error), &[]);
@@ -170,10 +170,10 @@ fn judge(shared: &Shared, causes: &BTreeSet<Cause>, episode: usize, features: &F
 }
 
 impl<'r> Run<'r> {
-    fn start(scenario: &'r Scenario, shared: &'r Shared, output: &'r Path) -> Result<Run<'r>> {
+    fn start(scenario: &'r Scenario, shared: &'r Shared) -> Result<Run<'r>> {
         let files = tempfile::Builder::new().prefix("holdfast-swarm-").tempdir()?;
         let mut setup = setup(scenario, shared, files.path())?;
-        setup.logs = Some(output.to_owned());
+        setup.logs = Some(shared.output.clone());
         let nodes = 0..setup.node_count() + ADDED_NODES;
         let cgroups = nodes
             .clone()
@@ -198,11 +198,10 @@ impl<'r> Run<'r> {
         let mut run = Run {
             scenario,
             shared,
-            output,
             machines,
             cgroups,
             files,
-            journal: File::create(output.join("journal.log"))?,
+            journal: File::create(shared.output.join("journal.log"))?,
             layout: Layout::default(),
             removed: BTreeSet::new(),
             protection: Protection::of(&shared.features),

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -98,6 +99,8 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) struct Shared {
     pub features: Features,
     pub seed: u64,
+    /// The folder for the logs of the run.
+    pub output: PathBuf,
     /// The scenario's directives, with their values.
     pub settings: Vec<(String, String)>,
     /// A shorter [`PATIENCE`], which only a planted fault sets.

@@ -126,10 +126,13 @@ impl TortureReport {
         }
         let lines = anomalies
             .iter()
-            .map(|anomaly| format!("{:?} {}", anomaly.kind, describe(&history[anomaly.call])));
+            .map(|anomaly| format!("{:?} {}", anomaly.kind, history[anomaly.call]));
         write_lines(&output.join("anomalies.log"), lines)?;
         if !anomalies.is_empty() {
-            write_lines(&output.join("history.log"), history.iter().map(describe))?;
+            write_lines(
+                &output.join("history.log"),
+                history.iter().map(RecordedCall::to_string),
+            )?;
         }
         Ok(())
     }
@@ -278,11 +281,6 @@ fn loss_windows(history: &[RecordedCall], anomalies: &[Anomaly]) -> Vec<Duration
             is_lost.then(|| Duration::from_micros(last_us - first_us))
         })
         .collect()
-}
-
-fn describe(call: &RecordedCall) -> String {
-    let (start, end) = (call.start_us as f64 / 1e6, call.end_us as f64 / 1e6);
-    format!("{start:.6} {end:.6} {:?} {:?}", call.outcome, call.operation)
 }
 
 fn write_lines(path: &Path, mut lines: impl Iterator<Item = String>) -> Result<()> {

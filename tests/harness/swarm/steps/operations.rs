@@ -314,7 +314,7 @@ pub(super) fn restart(
 /// Returns `true` if the node's last shutdown gave up on one of the slow requests of the workload `wasteful`, and claims to
 /// have lost nothing (`docs/guide/configuration.md`). Fifty of them on one key can take longer than a shutdown waits.
 fn has_abandoned_wasteful_request(run: &Run<'_>, node: usize) -> bool {
-    let log = std::fs::read(run.output.join(format!("node{node}.log"))).unwrap_or_default();
+    let log = std::fs::read(run.shared.output.join(format!("node{node}.log"))).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let shutdown = log.rsplit("Received SIGTERM").next().unwrap_or_default();
     run.shared.has("wasteful")

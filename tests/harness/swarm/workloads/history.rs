@@ -80,7 +80,14 @@ impl Workload for History {
         let mut calls = std::mem::take(&mut *lock(&self.calls));
         read?;
         calls.sort_by_key(|call| call.start_us);
-        for anomaly in history::check(&calls) {
+        let anomalies = history::check(&calls);
+        if !anomalies.is_empty() {
+            // An anomaly names only one of its calls.
+            let lines = String::from_iter(calls.iter().map(|call| format!("{call}\n")));
+            let name = format!("history{}.log", episode(session) + 1);
+            std::fs::write(shared.output.join(name), lines)?;
+        }
+        for anomaly in anomalies {
             let unsafe_reads = &[LostWrites, EvictionOfAnyKey, UnsafeReads][..];
             let (check, symptom, excuses) = match anomaly.kind {
                 AnomalyKind::Lost => (Check::Loss, "an acknowledged write is missing", LOSS),
@@ -95,7 +102,7 @@ impl Workload for History {
                     unsafe_reads,
                 ),
             };
-            shared.suspect(check, symptom, format!("{:?}", calls[anomaly.call]), excuses);
+            shared.suspect(check, symptom, &calls[anomaly.call], excuses);
         }
         Ok(())
     }
