@@ -8,6 +8,7 @@ mod limits;
 mod many_shards;
 mod one_server;
 mod one_shard;
+mod open_slots;
 mod reads;
 mod scripts;
 mod sentinel;

@@ -19,7 +19,7 @@ use holdfast_engine::client::{Client, flag};
 use holdfast_engine::execute::{self, Caller};
 use holdfast_engine::registry::{Registry, Run};
 use holdfast_engine::routing::endpoint;
-use holdfast_engine::routing::waiters::{has, redirection};
+use holdfast_engine::routing::waiters::{has, is_migrating, redirection};
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
@@ -278,6 +278,10 @@ fn redirect_waiters_with(cluster: &Cluster, mut all: Option<&mut Locked<'_>>) {
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
     let is_ok = !rules.down || rules.wait;
     for waiter in blocking::waiting_for_keys(&cluster.engine.clients) {
+        // A missing key of a migrating slot is created on the target, so a client of the standalone port waits there.
+        if is_migrating(&view, &waiter) && blocking::refuse(&cluster.engine, all.as_deref_mut(), &waiter) {
+            continue;
+        }
         if let Some(text) = redirection(&cluster.engine.config, &view, is_ok, &waiter)
             && !blocking::refuse(&cluster.engine, all.as_deref_mut(), &waiter)
         {

@@ -179,6 +179,7 @@ pub fn admit(
         Locked(l),  Exec(s, queue)               => slots::queue(s, w, queue, Some(l));
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
+        Locked(l),  Blocked(b)                   => slots::waiter(w, b, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_restore(w, b);
         // Check that the AOF can store the writes, because this server may have been promoted since they arrived.
         Locked(_),  Client(..) | Script(..)      => checks::aof_is_current(w, [entry]);

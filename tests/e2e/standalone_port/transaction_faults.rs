@@ -414,55 +414,6 @@ fn a_bank_sees_no_migration_and_no_planned_failover() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
-fn no_request_misses_a_key_that_is_still_on_the_source_of_an_open_slot() -> Result<()> {
-    let cluster = Cluster::start(Setup::standalone(2, 0))?;
-    let lists = [
-        ("RPUSH b 1", ":1"),
-        ("SELECT 1", "+OK"),
-        ("RPUSH {b}other 1", ":1"),
-    ];
-    expect(&mut cluster.connect_standalone(0)?, &lists)?;
-    for (node, mark) in [(1, "IMPORTING"), (0, "MIGRATING")] {
-        let command = format!("CLUSTER SETSLOT 3300 {mark} {}", cluster.id(1 - node));
-        let steps = [
-            (&command[..], "+OK"),
-            ("CONFIG SET cluster-transaction-timeout 1000", "+OK"),
-        ];
-        expect(&mut own_port(&cluster, node)?, &steps)?;
-    }
-    // The source lacks the named keys in database 0, so it would refer these requests to the target.
-    let read = "EVAL return(redis.call('LLEN',ARGV[1])) 1 {b}new b";
-    let mut misses = Vec::new();
-    for node in 0..2 {
-        for request in [
-            &[read][..],
-            &["MULTI", read, "EXEC"],
-            &["EVAL redis.call('SELECT',1);return(redis.call('LLEN',KEYS[1])) 1 {b}other"],
-            &["MULTI", "SELECT 1", "LLEN {b}other", "EXEC"],
-            &["MOVE {b}other 1"],
-            &["COPY b b DB 1"],
-            &["EVAL return(redis.call('RPUSH',ARGV[1],2)) 1 {b}new b"],
-        ] {
-            let commands = Vec::from_iter(request.iter().map(|line| Vec::from_iter(line.split(' '))));
-            let reply = format!(
-                "{:?}",
-                cluster.connect_standalone(node)?.pipeline(&commands)?.pop()
-            );
-            misses.extend((!reply.contains("TRYAGAIN")).then(|| format!("{request:?}: {reply}")));
-        }
-    }
-    ensure!(misses.is_empty(), "{misses:#?}");
-    // Declared keys and keys of other slots need not wait.
-    let steps = [
-        ("EVAL return(redis.call('LLEN',ARGV[1])) 1 {b}new {b}new", ":0"),
-        ("EVAL return(redis.call('LLEN',ARGV[1])) 1 {b}new a", ":0"),
-        ("LLEN b", ":1"),
-    ];
-    expect(&mut cluster.connect_standalone(0)?, &steps)
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_backup_tears_no_transaction() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().to_str().context("a path")?;

@@ -12,6 +12,8 @@ use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 
 use crate::Engine;
+use crate::client::{Waiter, flag};
+use crate::locking::keys_of;
 use crate::observe::runs_script;
 use crate::registry::CommandEntry;
 use crate::registry::Run;
@@ -19,6 +21,7 @@ use crate::routing::endpoint::ClientNetwork;
 use crate::routing::import::Importing;
 use crate::routing::route::{ClientMode, Redirect, Routing};
 use crate::routing::router::Router;
+use crate::routing::waiters;
 use crate::session::Session;
 use crate::wait::{Wait, WaitReason};
 use crate::worker::Worker;
@@ -351,6 +354,41 @@ pub fn serves_script_call(
 ) -> bool {
     let needs_other_nodes = entry.uses_all_keys() && session.sees_other_nodes(w);
     !needs_other_nodes && from_script(session, w, entry, frame, locked).is_ok()
+}
+
+/// Routes the command of a blocked client again if its slot is migrating, because some of its keys may have left since.
+///
+/// # Errors
+/// Returns the redirect that a new command would get.
+pub fn waiter(w: &Worker, waiter: &Waiter, frame: &Frame<'_>, locked: &Locked<'_>) -> Result<(), Redirect> {
+    let engine = &w.engine;
+    let Some(cluster) = engine.routing.get() else {
+        return Ok(());
+    };
+    let view = cluster.view();
+    if !waiters::is_migrating(&view, waiter) {
+        return Ok(());
+    }
+    let key_lookup = KeyLookup {
+        keyspace: &engine.keyspace,
+        locked: Some(locked),
+        db: waiter.db,
+        now_ms: w.now_ms,
+    };
+    let mut routing = Routing::new(&view);
+    routing.command(waiter.entry, false);
+    for key in keys_of(waiter.entry, frame) {
+        let hash = engine.keyspace.hash(key);
+        routing.add(key, hash.slot, || key_lookup.exists(key, hash))?;
+    }
+    let client_mode = ClientMode {
+        asking: false,
+        readonly: waiter.client.has_flag(flag::READONLY),
+        network: ClientNetwork::of(&waiter.client),
+    };
+    let mut rules = cluster.rules(&engine.config, &view);
+    rules.down = false; // an earlier check covers that
+    routing.decide(client_mode, &rules)
 }
 
 fn decide<'f>(

@@ -35,6 +35,7 @@ use crate::client::flag;
 use crate::execute::{self, Caller, Change, ChangeKind, Suspension, record};
 use crate::receipts::PendingReceipt;
 use crate::registry::Run;
+use crate::routing::waiters;
 use crate::transactions::tentative::{self, DataCommand};
 use crate::wait::WaitReason;
 use crate::worker::{Issuer, Worker};
@@ -46,7 +47,7 @@ type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 /// The outcome of trying to serve a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServeOutcome {
-    /// The client has been answered, now or earlier.
+    /// The turn passes to the next client, usually because this one has been answered.
     Over,
     /// The client stays blocked, because its command still cannot complete with this key. The server can skip other
     /// clients that wait for the same condition. `Some(ms)` asks for a retry after that delay.
@@ -172,7 +173,16 @@ fn serve(
     // because its consumer group is gone.
     let kind = kind_at(locked, key);
     if !waiter.entry.is(Flags::NEEDS_KEY) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
-        return ServeOutcome::StillBlocked(None);
+        let routing = engine.routing.get();
+        if !routing.is_some_and(|routing| waiters::is_migrating(&routing.view(), waiter)) {
+            return ServeOutcome::StillBlocked(None);
+        }
+        // The key may be on the target now. A client of the standalone port follows it, even from behind other clients.
+        drop(wait_state);
+        if waiter.probe.is_none() {
+            super::refuse(&engine, Some(locked), waiter);
+        }
+        return ServeOutcome::Over;
     }
     let Some(frame) = waiter.frame.frame() else {
         return ServeOutcome::StillBlocked(None);

@@ -14,9 +14,9 @@ use holdfast_storage::evict::{EvictionRules, NoVictim};
 use holdfast_storage::keyspace::{KeyHash, Locked};
 
 use super::{Change, ChangeKind, react};
-use crate::Engine;
 use crate::observe::latency::LatencyEvent;
 use crate::worker::{Source, Worker};
+use crate::{Engine, blocking};
 
 /// The name of a key that no transaction over nodes depends on, for as long as its stripe stays locked.
 #[derive(Clone, Copy, Debug)]
@@ -45,9 +45,17 @@ impl<'a> Removable<'a> {
     }
 }
 
-/// Deletes keys, and logs one DEL. Their stripes must be locked.
+/// Deletes keys, and logs one DEL. Their stripes must be locked. Wakes the clients that are blocked on them, because the
+/// keys may have moved to another node.
 pub fn delete_keys(w: &mut Worker, db: u32, keys: &[Removable<'_>], locked: &mut Locked<'_>) {
     let change = Change::begin(w, ChangeKind::Write);
+    let awaited = keys
+        .iter()
+        .filter(|key| blocking::count_waiters(locked, db, key.0) > 0);
+    w.command
+        .effects
+        .ready
+        .extend(awaited.map(|key| (db, key.0.into())));
     let mut data = w.data(locked, db);
     let gone = keys.iter().map(|key| key.0).filter(|key| data.delete(key));
     let command = OwnedFrame::from_args([&b"DEL"[..]].into_iter().chain(gone).collect::<Vec<_>>());

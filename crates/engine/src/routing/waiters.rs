@@ -35,6 +35,17 @@ pub fn must_wait(cluster: &SlotRouting, stops: &WriteStops, waiter: &Waiter) -> 
     waits
 }
 
+/// Returns `true` if a tool is moving the slot of a blocked client away from this node, key by key.
+pub fn is_migrating(view: &View, waiter: &Waiter) -> bool {
+    let route = waiter.first_key().map(|key| view.route(key_slot(key)));
+    matches!(
+        route,
+        Some(Route::Mine {
+            migrating_to: Some(_)
+        })
+    )
+}
+
 /// Returns an error reply if `view` shows that this node cannot serve the blocked client. `is_ok` is true if the
 /// cluster is up.
 pub fn redirection(config: &Config, view: &View, is_ok: bool, waiter: &Waiter) -> Option<String> {
