@@ -14,8 +14,8 @@ use crate::reply::Reply;
 use crate::swarm::findings::Cause::{
     Disturbance, EvictionOfAnyKey, LostWrites, MemoryFull, Outage, VisibleChange,
 };
-use crate::swarm::findings::Check;
-use crate::swarm::session::{Connection, Outcome, Session, Shared, Words, command};
+use crate::swarm::findings::{Check, LOSS};
+use crate::swarm::session::{Connection, Outcome, Session, Shared, Words, command, first_error};
 use crate::wait::Pauses;
 
 /// After a disturbance, a message may be lost. A client then waits only this long for it.
@@ -30,7 +30,7 @@ const RIVALS: usize = 4;
 pub(super) struct PubSub;
 /// A client reads a key with tracking, and must be told when another client changes it.
 pub(super) struct ClientCache;
-/// Clients block on a list, and must be served in the order in which they came.
+/// Clients block on a list, and must be served in the order in which they came. A blocked consumer must keep its group.
 pub(super) struct Blocked;
 
 impl Workload for PubSub {
@@ -247,11 +247,18 @@ fn await_invalidation(
 }
 
 impl Workload for Blocked {
-    fn run(&self, _: usize, session: &mut Session<'_>) -> Result<()> {
+    fn clients(&self) -> usize {
+        2
+    }
+
+    fn run(&self, client: usize, session: &mut Session<'_>) -> Result<()> {
         let mut number = 0;
         while session.pause(10) {
             number += 1;
-            block_and_push(session, number);
+            match client {
+                0 => block_and_push(session, number),
+                _ => block_and_add(session, number),
+            };
         }
         Ok(())
     }
@@ -269,6 +276,55 @@ fn await_waiters(shared: &Shared, admin: &mut Connection<'_>, queue: &str, count
             return None;
         }
         pauses.rest();
+    }
+    Some(())
+}
+
+/// Blocks a consumer on a stream in each of a few slots, and then adds an entry to each. Unlike an empty list, the stream
+/// exists meanwhile, so a migration has to move it.
+fn block_and_add(session: &mut Session<'_>, number: usize) -> Option<()> {
+    let (shared, mut consumers) = (session.shared, Vec::new());
+    for slot in number..number + WAITERS {
+        let stream = key(slot, &format!("events:{}:{number}:{slot}", episode(session)));
+        let create = command(&format!("XGROUP CREATE {stream} workers $ MKSTREAM"));
+        session.call(&stream, &[create]).reply()?;
+        let read = command(&format!(
+            "XREADGROUP GROUP workers one BLOCK 0 STREAMS {stream} >"
+        ));
+        let mut consumer = session.open(&stream)?;
+        consumer.send(std::slice::from_ref(&read))?;
+        consumers.push((stream, read, consumer));
+    }
+    session.pause(BLOCKED_MS);
+    for (stream, read, mut consumer) in consumers {
+        session
+            .call(&stream, &[command(&format!("XADD {stream} * job 1"))])
+            .reply()?;
+        let gives_up = |waited| waited > DISTURBED_TIMEOUT && shared.is_disturbed.load(Relaxed);
+        let reply = consumer.receive_except_invalidations(gives_up);
+        let Some(reply) = reply.inspect_err(|error| consumer.report_close(error)).ok()? else {
+            let excuses = [Outage, Disturbance, MemoryFull];
+            shared.suspect(
+                Check::Ending,
+                "a blocked consumer is not served",
+                &stream,
+                &excuses,
+            );
+            return None;
+        };
+        let reply = consumer.judge(&[read], vec![reply]).reply()?;
+        let is_redirected = redirection(&reply).is_some() && !shared.has("one-address");
+        if let Some(error) = first_error(&reply).filter(|_| !is_redirected) {
+            shared.suspect(
+                Check::Replies,
+                "a blocked consumer fails",
+                format!("{stream}: {error}"),
+                LOSS,
+            );
+        }
+        session
+            .call(&stream, &[command(&format!("DEL {stream}"))])
+            .reply()?;
     }
     Some(())
 }
