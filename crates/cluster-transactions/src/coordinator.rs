@@ -133,6 +133,13 @@ impl Coordinator {
         Ok(id)
     }
 
+    pub fn set_timeout(&mut self, id: TransactionId, ticks: u64) {
+        let deadline_ticks = self.now_ticks.saturating_add(ticks);
+        if let Some(request) = self.running(id) {
+            request.deadline_ticks = deadline_ticks;
+        }
+    }
+
     /// Starts a round, unless the attempt has ended.
     pub fn start(
         &mut self,

@@ -71,6 +71,11 @@ impl<S: Stripes> Primary<S> {
         self.coordinator.begin(age, begun_ms, &self.out)
     }
 
+    /// Lets a request time out `ticks` from now, instead of after [`Limits::request_ticks`].
+    pub fn set_timeout(&mut self, id: TransactionId, ticks: u64) {
+        self.coordinator.set_timeout(id, ticks);
+    }
+
     /// Takes holds and reads on the given node groups. The next call must wait for [`Action::Continue`].
     pub fn read(&mut self, id: TransactionId, work: BTreeMap<GroupId, Work>) {
         self.coordinator.start(id, Step::Read, work, &mut self.out);

@@ -1,5 +1,7 @@
 //! Requests for a slot that a tool moves key by key.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup};
@@ -142,6 +144,32 @@ fn a_blocked_command_does_not_create_a_key_that_has_moved() -> Result<()> {
         ensure!(reply.starts_with("-TRYAGAIN"), "{from}: {reply}");
         let lengths = [(&format!("LLEN {from}")[..], ":2"), (&format!("LLEN {to}"), ":1")];
         expect(&mut writer, &lengths)?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn requests_that_wait_for_each_other_time_out_together() -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let cluster = Cluster::start(Setup::standalone(2, 0))?;
+    open_slot(
+        &cluster,
+        &format!("cluster-transaction-timeout {}", TIMEOUT.as_millis()),
+    )?;
+    // Requests with the same first key are merged.
+    let requests = ["MSET b 1 a 1", "BLPOP {b}list {a}list 0.2"].repeat(3);
+    let clients = requests.iter().map(|_| cluster.connect_standalone(0));
+    let mut clients = clients.collect::<Result<Vec<_>>>()?;
+    let began = Instant::now();
+    for (client, request) in clients.iter_mut().zip(&requests) {
+        client.send(&Vec::from_iter(request.split(' ')))?;
+    }
+    for (client, request) in clients.iter_mut().zip(&requests) {
+        let reply = next(client)?;
+        ensure!(reply.starts_with("-TRYAGAIN"), "{request}: {reply}");
+        let waited = began.elapsed();
+        ensure!(waited < 2 * TIMEOUT, "{request} fails only after {waited:?}");
     }
     Ok(())
 }

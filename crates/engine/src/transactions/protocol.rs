@@ -181,6 +181,13 @@ impl Request {
         self.id
     }
 
+    /// See [`Primary::set_timeout`].
+    pub fn set_timeout(&self, ticks: u64) {
+        self.engine
+            .transactions
+            .with_primary(|primary| primary.set_timeout(self.id, ticks));
+    }
+
     /// See [`Primary::read`].
     pub fn read(&self, work: BTreeMap<GroupId, Work>) {
         self.engine

@@ -29,8 +29,8 @@ use crate::transactions::request::{self, Done, Job, Stop};
 use crate::wire::{self, Blocked, Refused, UNKNOWN_OUTCOME};
 use crate::{placement, scripts};
 
-/// A guest gives up after this many times `cluster-transaction-timeout` without news. A merged request may wait for the
-/// transaction before it, for its own, and once more alone.
+/// A guest gives up after this many times `cluster-transaction-timeout` without news. That timeout ends a request
+/// only until it commits. Its replicas may take longer.
 const MAX_TIMEOUTS: u32 = 4;
 
 /// The state of a request that runs as a transaction.
@@ -138,6 +138,7 @@ impl Guest {
             era: self.era,
             cancelled: cancelled.clone(),
             is_resumed: false,
+            began: Instant::now().into_std(),
             denials,
             commands,
         });

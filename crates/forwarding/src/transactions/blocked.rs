@@ -60,6 +60,7 @@ pub(crate) async fn run_blocking(
     let (mut registration, began) = (None, Instant::now());
     let mut views = Subscription::new(Arc::clone(&forwarding.cluster.view_changed));
     loop {
+        Arc::make_mut(&mut job).began = Instant::now().into_std();
         let done = match request::run(forwarding, Arc::clone(&job)).await {
             // A command that may block waits for a held key or a lost shard as it would for an element.
             Err(stop @ Stop::TimedOut(_)) => {

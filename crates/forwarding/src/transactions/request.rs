@@ -37,6 +37,7 @@ pub(crate) use super::blocked::run_blocking;
 use super::commands::Command;
 use super::count;
 use super::messages::{Caller, Key, Step, Wait};
+use super::service::request_ticks;
 use crate::Forwarding;
 
 /// Maximum number of requests in one transaction.
@@ -75,6 +76,8 @@ pub(crate) struct Job {
     pub cancelled: CancellationToken,
     /// See [`Command::is_resumed`].
     pub is_resumed: bool,
+    /// The time from which `cluster-transaction-timeout` counts.
+    pub began: Instant,
 }
 
 /// The result of a job.
@@ -94,7 +97,6 @@ pub(super) type Waiting = (Arc<Job>, oneshot::Sender<Result<Done, Stop>>);
 
 /// Runs a job once. The caller must not drop the future, because the job may still commit.
 pub(crate) async fn run(forwarding: &Arc<Forwarding>, mut job: Arc<Job>) -> Result<Done, Stop> {
-    let began = Instant::now();
     loop {
         match run_or_merge(forwarding, Arc::clone(&job)).await {
             // It must not keep its keys meanwhile, because the blocked client needs them. No event tells this node when that
@@ -102,7 +104,7 @@ pub(crate) async fn run(forwarding: &Arc<Forwarding>, mut job: Arc<Job>) -> Resu
             Err(Stop::Promised) => tokio::time::sleep(PROMISE_RETRY_INTERVAL).await,
             result => return result,
         }
-        if began.elapsed() > Duration::from_millis(MAX_PROMISE_MS.unsigned_abs()) {
+        if job.began.elapsed() > Duration::from_millis(MAX_PROMISE_MS.unsigned_abs()) {
             Arc::make_mut(&mut job).caller.ignores_promises = true;
         }
     }
@@ -172,19 +174,21 @@ async fn run_backlog(forwarding: Arc<Forwarding>, key: Bytes) {
     }
 }
 
-/// Runs jobs in one transaction. Never returns [`Stop::Retry`].
+/// Runs jobs in one transaction, which times out with the oldest of them. Never returns [`Stop::Retry`].
 async fn transact(forwarding: &Arc<Forwarding>, jobs: &[Arc<Job>]) -> Result<Vec<Done>, Stop> {
     let Forwarding {
         engine, transactions, ..
     } = &**forwarding;
+    let time_left = || {
+        let waited = jobs.iter().map(|job| job.began.elapsed()).max();
+        let timeout = engine.config.cluster_transaction_timeout();
+        timeout.saturating_sub(waited.unwrap_or_default())
+    };
     let _thread = match jobs.iter().any(|job| job.stand_in.is_some()) {
-        true => tokio::time::timeout(
-            engine.config.cluster_transaction_timeout(),
-            transactions.scripts.acquire(),
-        )
-        .await
-        .map_err(|_| Failure::TimedOut)?
-        .ok(),
+        true => tokio::time::timeout(time_left(), transactions.scripts.acquire())
+            .await
+            .map_err(|_| Failure::TimedOut)?
+            .ok(),
         false => None,
     };
     let begin = || Request::begin(engine).ok_or(WaitReason::Cluster.until_woken());
@@ -192,6 +196,7 @@ async fn transact(forwarding: &Arc<Forwarding>, jobs: &[Arc<Job>]) -> Result<Vec
         .retry_until(Some(Instant::now() + TERM_TIMEOUT), begin)
         .await;
     let mut request = begun.ok_or(Stop::Lost)??;
+    request.set_timeout(request_ticks(time_left()));
     // While a job waited, another primary may have run its repetition, and this node may have been promoted again.
     if jobs.iter().any(|job| job.era != engine.gate.era()) {
         return Err(Stop::Lost);

@@ -116,6 +116,13 @@ impl Service {
         }
         self.gate_client.waker.register(cx.waker());
         self.follow_role();
+        if self.tick.is_none() {
+            // An idle service has no ticks, which would apply a new configuration.
+            let engine = &self.forwarding.engine;
+            engine
+                .transactions
+                .with_primary(|primary| primary.set_limits(limits(engine)));
+        }
         while let Poll::Ready(Some(input)) = self.inputs.poll_recv(cx) {
             match input {
                 Input::Accept(channel) => self.peers.accept(channel),
@@ -458,12 +465,20 @@ fn log(participant: &Participant, record: &Record) -> bool {
     })
 }
 
+fn ticks(time: Duration) -> u64 {
+    (time.as_millis() as u64).div_ceil(TICK_MS)
+}
+
+/// Returns the ticks for a request that may take `timeout`. They let a wait for a hold end first, because its error says more.
+pub(super) fn request_ticks(timeout: Duration) -> u64 {
+    ticks(timeout) + 4
+}
+
 fn limits(engine: &Engine) -> Limits {
-    let timeout_ticks = (engine.config.cluster_transaction_timeout().as_millis() as u64).div_ceil(TICK_MS);
+    let timeout = engine.config.cluster_transaction_timeout();
     Limits {
-        // The wait for a hold ends first, because its error says more.
-        request_ticks: timeout_ticks + 4,
-        hold_wait_ticks: timeout_ticks,
+        request_ticks: request_ticks(timeout),
+        hold_wait_ticks: ticks(timeout),
         silence_ticks: SILENCE_MS / TICK_MS,
         coordinated: MAX_TRANSACTIONS,
         parts: MAX_TRANSACTIONS,
