@@ -37,6 +37,7 @@ scenarios!(kept, finds_nothing_new:
     blackout_after_copied_files,
     blocked_clients_with_skewed_clocks,
     broken_network,
+    empty_shard_returns_late,
     killed_primaries,
     kills_during_migrations,
     reshard_with_two_databases,

@@ -134,8 +134,13 @@ impl Run<'_> {
 
     /// Returns `true` if a node has logged `text` since the last call for that text.
     fn has_logged(&mut self, text: &'static str) -> Result<bool> {
+        Ok(self.count_new_log_lines(text)? > 0)
+    }
+
+    /// Returns how often the nodes have logged `text` since the last call for that text.
+    fn count_new_log_lines(&mut self, text: &'static str) -> Result<usize> {
         let count = self.machines.log_lines(&self.shared.output, text)?.len();
-        Ok(self.seen.log_lines.insert(text, count).unwrap_or(0) < count)
+        Ok(count.saturating_sub(self.seen.log_lines.insert(text, count).unwrap_or(0)))
     }
 
     /// Reports the processes that have ended on their own, and the panics.
@@ -317,12 +322,17 @@ impl Run<'_> {
     }
 
     /// Each failover raises the cluster's epoch.
+    ///
+    /// A node that the cluster removes raises it too: once when it leaves its shard, and once when it joins again.
+    /// That is excused once per node, so that a cluster which keeps removing and adding nodes is still reported.
     pub fn ensure_few_failovers(&mut self) -> Result<()> {
         if self.shared.has("cluster") {
             let epoch = self
                 .info(self.layout.shard(0).primary, "CLUSTER INFO")?
                 .number("cluster_current_epoch");
-            let failovers = epoch.saturating_sub(self.seen.epoch.replace(epoch).unwrap_or(epoch));
+            let rise = epoch.saturating_sub(self.seen.epoch.replace(epoch).unwrap_or(epoch));
+            let removals = self.count_new_log_lines(" from the cluster")?;
+            let failovers = rise.saturating_sub(2 * removals.min(self.nodes().len()) as u64);
             let expected = 2 * (1 + self.events.steps.len()) * self.layout.shards.len();
             ensure!(
                 failovers <= expected as u64,
