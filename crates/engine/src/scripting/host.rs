@@ -213,7 +213,7 @@ impl ScriptHost<'_, '_> {
                 .is_some_and(|own| own.frozen_time.is_some()),
         };
         self.state.wrote |= entry.is(Flags::WRITE);
-        match (entry.run, &self.session.remote) {
+        match (entry.run, &mut self.session.remote) {
             (_, Some(remote)) if matches!(entry.run, Run::Data(_)) || entry.is(Flags::PUBLISHES) => {
                 self.w.reply.raw(&remote.call(call).ok_or(Refusal::Stop)?);
             }

@@ -40,7 +40,7 @@ pub struct RemoteCall {
 /// The transaction in which a script runs. The `forwarding` crate implements this trait.
 pub trait RemoteKeys: Debug + Send + Sync {
     /// Runs a command, and blocks until it has the reply. Returns `None` if the script must stop.
-    fn call(&self, call: RemoteCall) -> Option<Vec<u8>>;
+    fn call(&mut self, call: RemoteCall) -> Option<Vec<u8>>;
 
     /// Returns `true` if the script must stop.
     fn is_over(&self) -> bool;

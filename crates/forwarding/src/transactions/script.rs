@@ -11,24 +11,51 @@ use holdfast_engine::scripting::remote::{RemoteCall, RemoteKeys};
 use holdfast_engine::session::Session;
 use holdfast_resp::{OwnedFrame, Proto};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use super::attempt::{Attempt, Stop, invalid_reply};
 use super::commands::Command;
 use super::messages::Caller;
 
+/// The script's end of its connection to the attempt.
 #[derive(Debug)]
-struct Calls(mpsc::UnboundedSender<(RemoteCall, oneshot::Sender<Vec<u8>>)>);
+struct ScriptEnd {
+    calls: mpsc::UnboundedSender<RemoteCall>,
+    replies: mpsc::UnboundedReceiver<Vec<u8>>,
+}
 
-impl RemoteKeys for Calls {
-    fn call(&self, call: RemoteCall) -> Option<Vec<u8>> {
-        let (sender, reply) = oneshot::channel();
-        self.0.send((call, sender)).ok()?;
-        reply.blocking_recv().ok()
+/// The attempt's end. Dropping it stops the script.
+struct AttemptEnd {
+    calls: mpsc::UnboundedReceiver<RemoteCall>,
+    replies: mpsc::UnboundedSender<Vec<u8>>,
+}
+
+/// Connects a script to its attempt. The script waits for each reply, so neither channel holds more than one message.
+///
+/// A call must not carry the sender of its reply. If tokio's receiver is dropped during a send, the message stays in the
+/// channel until the last sender is gone, and the script would wait for itself.
+fn connect() -> (ScriptEnd, AttemptEnd) {
+    let (call_sender, call_receiver) = mpsc::unbounded_channel();
+    let (reply_sender, reply_receiver) = mpsc::unbounded_channel();
+    let script = ScriptEnd {
+        calls: call_sender,
+        replies: reply_receiver,
+    };
+    let attempt = AttemptEnd {
+        calls: call_receiver,
+        replies: reply_sender,
+    };
+    (script, attempt)
+}
+
+impl RemoteKeys for ScriptEnd {
+    fn call(&mut self, call: RemoteCall) -> Option<Vec<u8>> {
+        self.calls.send(call).ok()?;
+        self.replies.blocking_recv()
     }
 
     fn is_over(&self) -> bool {
-        self.0.is_closed()
+        self.calls.is_closed()
     }
 }
 
@@ -40,16 +67,15 @@ impl Attempt<'_> {
         (db, entry, frame): (u32, &'static CommandEntry, &OwnedFrame),
         caller: Caller,
     ) -> Result<Vec<u8>, Stop> {
-        let (sender, mut calls) = mpsc::unbounded_channel();
+        let (script_end, attempt_end) = connect();
         let (session, frame) = (Arc::clone(session), frame.clone());
         let script = jobs::blocking(move || {
             let mut session = session.lock();
             session.select(db);
             let frame = frame.frame().expect("a command has a name");
-            session.run_remote_script(entry, frame, Box::new(Calls(sender)))
+            session.run_remote_script(entry, frame, Box::new(script_end))
         });
-        let served = self.serve(&mut calls, caller).await;
-        drop(calls);
+        let served = self.serve(attempt_end, caller).await;
         // Wait even after an error, so that the number of threads stays limited.
         let ended = script.await;
         served?;
@@ -58,23 +84,20 @@ impl Attempt<'_> {
     }
 
     /// Runs the script's commands until it has ended.
-    async fn serve(
-        &mut self,
-        calls: &mut mpsc::UnboundedReceiver<(RemoteCall, oneshot::Sender<Vec<u8>>)>,
-        caller: Caller,
-    ) -> Result<(), Stop> {
+    async fn serve(&mut self, end: AttemptEnd, caller: Caller) -> Result<(), Stop> {
+        let AttemptEnd { mut calls, replies } = end;
         loop {
             let next = tokio::select! {
                 next = calls.recv() => next,
                 interrupted = self.next_replies() => return Err(interrupted.err().unwrap_or_else(invalid_reply)),
             };
-            let Some((call, reply)) = next else { return Ok(()) };
+            let Some(call) = next else { return Ok(()) };
             if call.has_read_time {
                 self.note_time();
             }
             if let Some(frame) = call.frame.frame().filter(|_| call.entry.is(Flags::PUBLISHES)) {
                 let _the_script_may_have_panicked =
-                    reply.send(self.publish(call.db, call.entry, &frame)?.into());
+                    replies.send(self.publish(call.db, call.entry, &frame)?.into());
                 continue;
             }
             let command = Command {
@@ -93,7 +116,54 @@ impl Attempt<'_> {
             };
             let answer = self.run_script_call(&command).await?;
             self.reply_bytes -= answer.reply.len(); // 'reserve-shares scripts' counts it
-            let _the_script_may_have_panicked = reply.send(answer.reply.into());
+            let _the_script_may_have_panicked = replies.send(answer.reply.into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use holdfast_engine::registry::Registry;
+
+    use super::*;
+
+    #[test]
+    fn a_script_stops_if_its_attempt_ends_during_a_call() {
+        const ROUNDS: usize = 20_000;
+        let entry = Registry::install([]).find(b"get").unwrap();
+        let call = move || RemoteCall {
+            db: 0,
+            proto: Proto::Resp2,
+            entry,
+            frame: OwnedFrame::from_args([&b"GET"[..], b"key"]),
+            may_write: false,
+            ignores_maxmemory: false,
+            has_read_time: false,
+        };
+        let (start, scripts) = std::sync::mpsc::channel::<ScriptEnd>();
+        let (finish, results) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            for mut script in scripts {
+                let call = call();
+                finish.send(None).unwrap();
+                finish.send(script.call(call)).unwrap();
+            }
+        });
+        for round in 0..ROUNDS {
+            let (script, attempt) = connect();
+            start.send(script).unwrap();
+            // Poll for the first message, because waking this thread would take longer than the call.
+            while results.try_recv().is_err() {
+                std::thread::yield_now();
+            }
+            drop(attempt);
+            assert_eq!(
+                results.recv_timeout(Duration::from_secs(30)),
+                Ok(None),
+                "round {round}"
+            );
         }
     }
 }
