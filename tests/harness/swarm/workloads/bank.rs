@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result};
 use rand::RngExt;
+use rand::seq::SliceRandom;
 
 use super::{CopyKind, Workload, filler, key};
 use crate::reply::Reply;
@@ -16,6 +17,8 @@ const ACCOUNTS: usize = 6;
 const ACCOUNT_BYTES: usize = 400;
 const DECLARED: &str = "redis.call('HINCRBY', KEYS[1], 'balance', -ARGV[1]) return redis.call('HINCRBY', KEYS[2], 'balance', ARGV[1])";
 const UNDECLARED: &str = "redis.call('HINCRBY', KEYS[1], 'balance', -ARGV[2]) return redis.call('HINCRBY', ARGV[1], 'balance', ARGV[2])";
+/// Makes a transfer from each key to the next.
+const CHAIN: &str = "for i = 2, #KEYS do redis.call('HINCRBY', KEYS[i - 1], 'balance', -i) redis.call('HINCRBY', KEYS[i], 'balance', i) end";
 
 pub(super) struct Bank;
 
@@ -62,7 +65,7 @@ impl Workload for Bank {
                     .concat(),
                 ]
             };
-            let commands = match session.rng.random_range(0..6) {
+            let commands = match session.rng.random_range(0..7) {
                 0 => script(DECLARED, 2),
                 1 if session.shared.has("one-address") => script(UNDECLARED, 1),
                 2 => {
@@ -85,6 +88,10 @@ impl Workload for Bank {
                     ]
                     .map(str::to_owned);
                     session.try_call(from, &transaction(lines));
+                    continue;
+                }
+                5 => {
+                    run_chain(session);
                     continue;
                 }
                 _ => transfer,
@@ -120,6 +127,18 @@ impl Workload for Bank {
         }
         Ok(())
     }
+}
+
+/// Runs a script that takes the accounts of the busiest bank one by one, in random order. Over shards, older transactions
+/// then often interrupt it between two commands.
+fn run_chain(session: &mut Session<'_>) {
+    let mut accounts = accounts(session, 0);
+    accounts.shuffle(&mut session.rng);
+    let keys = command(&format!("{ACCOUNTS} {}", accounts.join(" ")));
+    session.call(
+        &accounts[0],
+        &[[command("EVAL"), vec![CHAIN.into()], keys].concat()],
+    );
 }
 
 fn accounts(session: &Session<'_>, bank: usize) -> Vec<String> {
