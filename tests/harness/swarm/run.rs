@@ -23,7 +23,7 @@ use super::loss::Protection;
 use super::scenario::{Features, Scenario, Step};
 use super::session::{LIMITED_USER, PASSWORD, Shared, command, lock};
 use super::steps::{self, Equipment};
-use super::workloads::Workload;
+use super::workloads::{Workload, large_data};
 use crate::calls::GROUP_SLOTS;
 use crate::cgroup::Cgroup;
 use crate::cluster::machines::{Machines, with_private_mounts};
@@ -34,7 +34,9 @@ use crate::server::Role;
 const ADDED_NODES: usize = 3;
 /// The memory of a node without `maxmemory`, in bytes. Its data needs a fiftieth of that.
 const MEMORY_WITHOUT_MAXMEMORY: u64 = 1 << 30;
-const DISK_MEGABYTES: u64 = 1024;
+const MIN_DISK_MEGABYTES: u64 = 1024;
+/// docs/guide/cold-values.md asks for a disk of seven times the values, and for twice that with `tier-durable`.
+const DISK_BYTES_PER_VALUE_BYTE: u64 = 14;
 /// The clients run for this long before the first step.
 const WARM_UP: Duration = Duration::from_millis(300);
 /// The clients hardly pause for this long before a step, and for twice as long after it has begun.
@@ -191,7 +193,9 @@ impl<'r> Run<'r> {
         if needs(Equipment::Clocks) {
             setup.clocks = vec![0; nodes.len()];
         }
-        let machines = Machines::start(setup, needs(Equipment::Disks).then_some(DISK_MEGABYTES))?;
+        let large_data_megabytes = (large_data::bytes(shared) >> 20) as u64;
+        let disk_megabytes = MIN_DISK_MEGABYTES.max(DISK_BYTES_PER_VALUE_BYTE * large_data_megabytes);
+        let machines = Machines::start(setup, needs(Equipment::Disks).then_some(disk_megabytes))?;
         if let Ok(network) = machines.cluster.network() {
             network.host(machines.cluster.clients()).enter()?;
         }

@@ -10,7 +10,7 @@ mod counters;
 mod documents;
 pub(super) mod fill;
 mod history;
-mod large_data;
+pub(super) mod large_data;
 mod library_calls;
 mod messages;
 mod old_keys;

@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::{CopyKind, DATA_SLOTS, Workload, filler, key};
 use crate::reply::Reply;
 use crate::swarm::findings::{Check, LOSS};
-use crate::swarm::session::{Session, command};
+use crate::swarm::session::{Session, Shared, command};
 
 const VALUE_BYTES: usize = 20_000;
 /// The data has this percentage of `maxmemory`.
@@ -23,6 +23,14 @@ pub(super) struct Overwrites {
 
 /// One list. Its first element is set to the same value again and again, which a snapshot takes for a change.
 pub(super) struct LongList;
+
+/// Returns the size of the values that these workloads write, or 0 if the scenario has neither.
+pub(in crate::swarm) fn bytes(shared: &Shared) -> usize {
+    match shared.has("overwrites/long-list") {
+        true => shared.total_maxmemory / 100 * SIZE_PERCENT,
+        false => 0,
+    }
+}
 
 impl Workload for Overwrites {
     fn clients(&self) -> usize {
@@ -72,7 +80,7 @@ impl Workload for Overwrites {
 }
 
 fn each_hash(session: &mut Session<'_>, line: impl Fn(&str) -> String) -> Result<Vec<Reply>> {
-    let per_slot = session.shared.total_maxmemory / 100 * SIZE_PERCENT / VALUE_BYTES / DATA_SLOTS;
+    let per_slot = bytes(session.shared) / VALUE_BYTES / DATA_SLOTS;
     let mut replies = Vec::new();
     for slot in 0..DATA_SLOTS {
         let keys = Vec::from_iter((0..per_slot).map(|number| key(slot, &format!("overwritten:{number}"))));
@@ -90,7 +98,7 @@ impl LongList {
     const ELEMENT_BYTES: usize = 2000;
 
     fn length(session: &Session<'_>) -> usize {
-        session.shared.total_maxmemory / 100 * SIZE_PERCENT / Self::ELEMENT_BYTES
+        bytes(session.shared) / Self::ELEMENT_BYTES
     }
 
     fn is_intact(session: &mut Session<'_>) -> Result<bool> {
