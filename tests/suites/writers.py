@@ -7,10 +7,11 @@ Each line of a program's output is one report:
     at N      The program has made N increments. It has several counters, and checks their values itself.
     over N    The program has checked its counters for the last time, because its standard input has ended.
 
-Any other line counts as an error.
+Any other line counts as an error. `wrong KEY is N and must be M` also means that a write was lost, if N is less than M.
 """
 
 import collections
+import re
 import subprocess
 import threading
 import time
@@ -41,6 +42,9 @@ class Writer:
                 self.count, self.is_over = int(rest), word == "over"
             elif word != "read":
                 self.errors.append(line.rstrip())
+                wrong = re.fullmatch(r"wrong \S+ is (\d+) and must be (\d+)", line.strip())
+                if wrong and int(wrong[1]) < int(wrong[2]):
+                    self.lost_write = wrong[0]
 
     def take_errors(self):
         """Returns the errors since the last call."""
