@@ -12,6 +12,7 @@ Any other line counts as an error. `wrong KEY is N and must be M` also means tha
 
 import collections
 import re
+import signal
 import subprocess
 import threading
 import time
@@ -65,23 +66,32 @@ class Writers:
         for writer in self.writers:
             writer.process.kill()
 
-    def phase(self, what, change=lambda: None, allows_errors=False, stalled=()):
-        """Makes a change, waits for more writes, and prints the results. The writers named in `stalled` need not write."""
-        start, count = time.monotonic(), sum(writer.count for writer in self.writers)
+    def phase(self, what, change=lambda: None, allows_errors=False, stalled=(), fragile=()):
+        """Makes a change, waits for more writes, and prints the results. The writers named in `stalled` need not write.
+
+        A writer named in `fragile` may end with a segmentation fault. The run then goes on without it.
+        """
+        start, counts = time.monotonic(), {writer: writer.count for writer in self.writers}
         change()
         change_s = time.monotonic() - start
         goals = {writer: writer.count + self.writes_per_phase for writer in self.writers if writer.name not in stalled}
 
         def have_written():
+            ended = [writer for writer in self.writers if not writer.reader.is_alive()]
+            for writer in ended:
+                if writer.name in fragile and not writer.lost_write and writer.process.wait() == -signal.SIGSEGV:
+                    print(f"{what}: {writer.name} has crashed, which is a known fault of that client", flush=True)
+                    self.writers.remove(writer)
+                    goals.pop(writer, None)
             late = [(writer.name, writer.count, list(writer.errors)[-5:]) for writer, goal in goals.items() if writer.count < goal]
             for writer in self.writers:
-                if writer.lost_write or not writer.reader.is_alive():
+                if writer.lost_write or writer in ended:
                     raise SystemExit(f"{what}: {writer.name}: {writer.lost_write or 'it has ended'}: {writer.take_errors()[-20:]}")
             assert not late, late
             return True
 
         common.wait_until(f"all clients write after '{what}'", have_written)
-        print(f"{what}: {change_s:.2f} s, {sum(writer.count for writer in self.writers) - count} writes", flush=True)
+        print(f"{what}: {change_s:.2f} s, {sum(writer.count - count for writer, count in counts.items())} writes", flush=True)
         error_count = 0
         for writer in self.writers:
             errors = writer.take_errors()
