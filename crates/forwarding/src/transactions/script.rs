@@ -123,6 +123,7 @@ impl Attempt<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::TryRecvError;
     use std::time::Duration;
 
     use holdfast_engine::registry::Registry;
@@ -155,7 +156,7 @@ mod tests {
             let (script, attempt) = connect();
             start.send(script).unwrap();
             // Poll for the first message, because waking this thread would take longer than the call.
-            while results.try_recv().is_err() {
+            while results.try_recv() == Err(TryRecvError::Empty) {
                 std::thread::yield_now();
             }
             drop(attempt);
