@@ -1,6 +1,7 @@
 """What tests/compose and tests/kubernetes share: running steps, and the checks after each."""
 
 import bisect
+import contextlib
 import functools
 import os
 import subprocess
@@ -46,6 +47,14 @@ def refused(advice, *command):
     """Runs a command that must fail and say what to do."""
     result = attempt(*command)
     assert result.returncode != 0 and advice in result.stdout + result.stderr, result
+
+
+def assert_closed(connections):
+    """Checks that the server has closed each of these sockets."""
+    for connection in connections:
+        with connection, contextlib.suppress(ConnectionError):
+            connection.sendall(b"PING\r\n")
+            assert connection.recv(1000) == b"", f"the connection to {connection.getpeername()} still works"
 
 
 def check_shape(status, shard_count):

@@ -16,8 +16,8 @@ import threading
 import time
 
 sys.path.insert(0, "tests")
-from scenarios import (SEED, attempt, check_shape, choose, longest_pause, make_certificates, operate, refused, run,
-                       run_steps, verify, wait_until)
+from scenarios import (SEED, assert_closed, attempt, check_shape, choose, longest_pause, make_certificates, operate,
+                       refused, run, run_steps, verify, wait_until)
 
 IMAGE, *CHOSEN = sys.argv[1:]
 UP = ["docker-compose", "up", "--detach", "--wait"]
@@ -59,8 +59,8 @@ def cli(service="CLUSTER"):
             "--pass", client["password"]]
 
 
-def connect():
-    connection = socket.create_connection(("127.0.0.1", port("CLUSTER")), timeout=10)
+def connect(service="CLUSTER"):
+    connection = socket.create_connection(("127.0.0.1", port(service)), timeout=10)
     if client["tls"]:
         connection = ssl.create_default_context(cafile=SECRETS / "ca.crt").wrap_socket(connection, server_hostname="localhost")
     connection.sendall(f"AUTH default {client['password']}\r\n".encode())
@@ -262,13 +262,19 @@ def assert_refused_everywhere(password):
         assert "WRONGPASS" in run(*cli(f"NODE_{node}"), "AUTH", "default", password)
 
 
+def connect_everywhere():
+    return [connect(service) for service in ["CLUSTER", *(f"NODE_{node}" for node in range(2, 7))]]
+
+
 def password():
     """One node restarts too early, and so has the password before the others."""
     (SECRETS / "password").write_text("first\n")
     run("docker-compose", "restart", "--no-deps", "node-1")
     refused("cluster-check", *UP)
+    earlier = connect_everywhere()
     operate(UPGRADE)
     assert_refused_everywhere("wrong")
+    assert_closed(earlier)
 
 
 def new_password():
@@ -277,9 +283,11 @@ def new_password():
     wait_until("node-1 has started", lambda: "OK" in run(*cli("NODE_1"), "AUTH", "second"))
     assert "--drop-old-passwords" in operate(UPGRADE)
     wait_for_writes()
+    earlier = connect_everywhere()
     client["password"] = "second"
     operate(UPGRADE, "--drop-old-passwords")
     assert_refused_everywhere("first")
+    assert_closed(earlier)
 
 
 def tls_mistakes():

@@ -8,13 +8,14 @@ of the control plane, where it reaches the API and the pods without starting kub
 
 import base64
 import json
+import socket
 import sys
 import tempfile
 import urllib.request
 
 sys.path.insert(0, "tests")
-from scenarios import (SEED, TIMEOUT_S, attempt, check_shape, choose, longest_pause, make_certificates, operate, refused, run,
-                       run_steps, verify, wait_until)
+from scenarios import (SEED, TIMEOUT_S, assert_closed, attempt, check_shape, choose, longest_pause, make_certificates,
+                       operate, refused, run, run_steps, verify, wait_until)
 
 IMAGE, *CHOSEN = sys.argv[1:]
 CHART = "deploy/helm/holdfast"
@@ -268,9 +269,16 @@ def new_password():
     upgrade("auth.password=second")
     operate("kubectl", "rollout", "restart", f"statefulset/{NAME}")
     wait_for_rollout()
+    earlier = [socket.create_connection((address(pod), 6380), timeout=TIMEOUT_S) for pod in pods()]
+    for connection in earlier:
+        connection.sendall(b"AUTH secret\r\n")
+        assert connection.recv(1000) == b"+OK\r\n"
     move_clients(password="second")
     operate(*set_user, "resetpass", ">second")
     assert all("WRONGPASS" in run(*cli(pod), "AUTH", "secret") for pod in pods())
+    for pod in run("kubectl", "get", "pods", "-l", "app.kubernetes.io/instance=cache", "-o", "name").split():
+        operate("kubectl", "exec", pod, "--", "as-admin", "redis-cli", "CLIENT", "KILL", "USER", "default")
+    assert_closed(earlier)
 
 
 def tls():
