@@ -3,8 +3,8 @@
 //! Every reply except LOADING counts as healthy. A server that refuses writes because its disk is full must not be
 //! restarted, because its memory may hold the only copy of acknowledged writes.
 //!
-//! A node whose cluster is down answers PING, so the check also reads CLUSTER INFO. If the server asks for a password,
-//! the check takes it from the environment, as the other tools do.
+//! A node whose cluster is down answers PING, so the check also reads CLUSTER INFO, or a key on a standalone port.
+//! If the server asks for a password, the check takes it from the environment, as the other tools do.
 
 mod tls;
 
@@ -149,18 +149,16 @@ async fn ping_with_login(client: &mut RespClient, options: &Healthcheck) -> Resu
 /// Returns the reason why the server's cluster is down. A cluster without slots does not count, because scripts wait for
 /// healthy nodes before they create it.
 async fn cluster_outage(client: &mut RespClient) -> Option<String> {
-    let mut read = async |command: &[&[u8]]| {
-        client.queue(command);
-        let RespValue::Bulk(text) = client.value().await.ok()? else {
-            return None;
-        };
-        Some(String::from_utf8_lossy(&text).into_owned())
-    };
     // Outside a cluster, CLUSTER INFO would count as an error in the server's statistics.
-    if !read(&[b"INFO", b"cluster"]).await?.contains("cluster_enabled:1") {
-        return None;
+    let section = read_text(client, &[b"INFO", b"cluster"]).await?;
+    if !section.contains("cluster_enabled:1") {
+        let is_standalone_port = section.contains("forwarded_requests:");
+        return match is_standalone_port {
+            true => refusal_of_a_read(client).await,
+            false => None,
+        };
     }
-    let info = read(&[b"CLUSTER", b"INFO"]).await?;
+    let info = read_text(client, &[b"CLUSTER", b"INFO"]).await?;
     let field = |prefix: &str| info.lines().find_map(|line| line.strip_prefix(prefix));
     let is_down = field("cluster_state:")? != "ok" && field("cluster_slots_assigned:")? != "0";
     is_down.then(|| {
@@ -168,6 +166,23 @@ async fn cluster_outage(client: &mut RespClient) -> Option<String> {
             .unwrap_or("see CLUSTER INFO")
             .to_owned()
     })
+}
+
+/// Returns the reason if a read gets CLUSTERDOWN. A standalone port refuses CLUSTER INFO.
+async fn refusal_of_a_read(client: &mut RespClient) -> Option<String> {
+    // The empty key is in slot 0, whose owner has just answered PING.
+    client.queue(&[b"EXISTS", b""]);
+    let line = client.line().await.ok()?;
+    let reason = line.strip_prefix(b"-CLUSTERDOWN ")?;
+    Some(String::from_utf8_lossy(reason).into_owned())
+}
+
+async fn read_text(client: &mut RespClient, command: &[&[u8]]) -> Option<String> {
+    client.queue(command);
+    let RespValue::Bulk(text) = client.value().await.ok()? else {
+        return None;
+    };
+    Some(String::from_utf8_lossy(&text).into_owned())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Setup};
 use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::wait::{wait_for, wait_until};
 use serde_json::Value;
@@ -258,6 +258,26 @@ fn unowned_slots_and_refused_writes_are_outages() -> Result<()> {
     }
     node.ok("CONFIG SET min-replicas-to-write 1")?;
     wait_for_outage(node, "DOWN", "NOREPLICAS")
+}
+
+#[test]
+fn the_health_check_sees_an_outage_through_the_standalone_port() -> Result<()> {
+    let nodes = Cluster::start(Setup::standalone(1, 0))?;
+    let address = nodes.standalone_address(0);
+    let command = format!(
+        "healthcheck --timeout-ms 60000 -h {} -p {}",
+        address.ip(),
+        address.port()
+    );
+    holdfast(&command, "")?;
+    nodes[0].ok("CLUSTER DELSLOTS 16383")?;
+    wait_until("reads are refused", || {
+        Ok(nodes.connect_standalone(0)?.command("GET key")?.is_error())
+    })?;
+    assert_fails(holdfast(&command, ""), "Clients are not being served");
+    holdfast(&format!("{command} --live"), "")?;
+    nodes[0].ok("CONFIG SET cluster-require-full-coverage no")?;
+    wait_until("the check passes", || Ok(holdfast(&command, "").is_ok()))
 }
 
 #[test]
