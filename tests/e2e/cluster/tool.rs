@@ -281,6 +281,25 @@ fn the_health_check_sees_an_outage_through_the_standalone_port() -> Result<()> {
 }
 
 #[test]
+fn restarts_and_shapes_respect_the_minimum_of_replicas() -> Result<()> {
+    let nodes = named_shard()?;
+    let node = &nodes[0];
+    wait_until("an upgrade is safe", || Ok(tool(node, "upgrade-check").is_ok()))?;
+    for directive in ["min-in-sync-replicas", "min-replicas-to-write"] {
+        node.ok(&format!("CONFIG SET {directive} 1"))?;
+        let cause = format!("because of '{directive} 1'");
+        assert_fails(tool(node, "upgrade-check"), &cause);
+        assert!(tool(node, "shape --replicas 0 --dry-run")?.contains(&cause));
+        assert!(!tool(node, "shape --replicas 1 --dry-run")?.contains(&cause));
+        node.ok(&format!("CONFIG SET {directive} 0"))?;
+    }
+    // A second replica can take the place of the one that restarts.
+    node.ok("CONFIG SET min-in-sync-replicas 1")?;
+    tool(node, "shape --replicas 2 --yes")?;
+    wait_until("an upgrade is safe", || Ok(tool(node, "upgrade-check").is_ok()))
+}
+
+#[test]
 fn a_repeated_failover_or_promotion_changes_nothing() -> Result<()> {
     let nodes = named_shard()?;
     for (verb, role) in [("failover", "role:slave"), ("promote", "role:master")] {

@@ -4,13 +4,16 @@ use holdfast_cluster_state::NEWEST_FEATURE_LEVEL;
 use serde_json::json;
 
 use super::Report;
+use super::client::ClusterClient;
+use super::minimum::MinimumReplicas;
 use super::report::{count, list, service};
 use super::status::{Role, State, Status};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub fn check(status: &Status) -> Report {
-    let problems = problems(status);
+pub fn check(client: &mut ClusterClient<'_>, status: &Status) -> Report {
+    let stated_replicas = status.shape.as_ref().map_or(0, |shape| shape.replicas);
+    let problems = problems(status, MinimumReplicas::read(client, stated_replicas).as_ref());
     let mut order: Vec<_> = status.nodes.iter().collect();
     order.sort_by_key(|node| (node.role == Role::Primary, &node.name));
     let raises_level = NEWEST_FEATURE_LEVEL > status.feature_level;
@@ -54,7 +57,7 @@ pub fn check(status: &Status) -> Report {
     }
 }
 
-fn problems(status: &Status) -> Vec<String> {
+fn problems(status: &Status, minimum: Option<&MinimumReplicas>) -> Vec<String> {
     let mut problems = Vec::new();
     if status.feature_level > NEWEST_FEATURE_LEVEL {
         problems.push(format!(
@@ -71,10 +74,8 @@ fn problems(status: &Status) -> Vec<String> {
         problems.push("A change is in progress. Wait for it with 'holdfast cluster status --wait'".into());
     }
     for node in &status.nodes {
-        let is_only_copy = status
-            .shards
-            .iter()
-            .any(|shard| shard.primary == node.id && shard.replicas.is_empty());
+        let own_shard = status.shards.iter().find(|shard| shard.primary == node.id);
+        let replicas = own_shard.map(|shard| shard.replicas.len());
         if !node.up || node.version.is_none() {
             problems.push(format!(
                 "{} does not answer. Start, replace or drain it",
@@ -82,9 +83,17 @@ fn problems(status: &Status) -> Vec<String> {
             ));
         } else if node.role == Role::Replica && !node.in_sync {
             problems.push(format!("{} is not in sync", node.name));
-        } else if is_only_copy {
+        } else if replicas == Some(0) {
             problems.push(format!(
                 "{} has no replica, so its slots are down while it restarts",
+                node.name
+            ));
+        } else if let Some((replicas, minimum)) = replicas.zip(minimum)
+            && replicas <= minimum.count
+        {
+            problems.push(format!(
+                "{} refuses writes while a replica restarts, because of {minimum}. Add a replica, or lower that \
+                 on every node",
                 node.name
             ));
         }
