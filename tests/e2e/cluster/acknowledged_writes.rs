@@ -15,6 +15,7 @@ use holdfast_tests::server::Role;
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 use holdfast_tests::words;
 use holdfast_tests::writer::{Ledger, Writer, direct};
+use nix::sys::signal::Signal;
 
 use crate::run_exclusively;
 
@@ -493,5 +494,50 @@ fn a_replica_that_cannot_apply_a_write_synchronizes_again_even_after_a_restart()
                 .is_none_or(|extension| extension != "diverged")
         );
     }
+    Ok(())
+}
+
+#[test]
+fn a_shard_that_stops_as_a_whole_leaves_every_acknowledged_write_on_its_replica() -> Result<()> {
+    let (primary, replica) = (0, 1);
+    let directives = [
+        ("appendonly", "yes"),
+        ("cluster-failover-time", "3000"),
+        ("cluster-node-timeout", "5000"),
+        ("replica-lag-max", "10000"),
+    ];
+    let mut cluster = Cluster::start(Setup::one_shard(1, &directives))?;
+    wait_until("the replica is in sync, and all nodes vote", || {
+        Ok(cluster.cluster_info(primary, "cluster_in_sync_replicas")? == "1"
+            && cluster.cluster_info(primary, "cluster_raft_voters")? == "3")
+    })?;
+    let address = cluster.address(primary);
+    let writer = Writer::start(Ledger::new("key:"), direct(move || Client::connect(address)));
+    writer.wait_for(5)?;
+
+    // The replica is frozen, so that it cannot leave the in-sync set before the primary has its signal.
+    cluster.stop(replica)?;
+    for node in [primary, replica] {
+        cluster.server(node)?.signal(Signal::SIGTERM)?;
+    }
+    wait_until("the primary is shutting down", || {
+        Ok(cluster.server(primary)?.log().contains("Received SIGTERM"))
+    })?;
+    cluster.resume(replica)?;
+    for node in [primary, replica] {
+        wait_until("the node has shut down", || {
+            Ok(cluster.server(node)?.log().contains("ready to exit"))
+        })?;
+        cluster.kill(node);
+    }
+    let written = writer.finish()?;
+
+    cluster.restart_node(replica)?;
+    let mut client = connect_with_long_timeout(&cluster, replica)?;
+    wait_until("the replica has taken over", || {
+        Ok(client.command("SET probe 1")? == Reply::ok())
+    })?;
+    let read = |commands: &[_]| client.pipeline(commands);
+    assert_eq!(written.ledger.verify(read)?, [""; 0]);
     Ok(())
 }

@@ -414,6 +414,12 @@ impl Inner {
         {
             due.remove.clear();
         }
+        // When the whole cluster stops, the replicas ask to leave. A primary that stops too keeps them if none would
+        // remain. It would otherwise answer its last writes alone, and they would be lost if it returned late.
+        let removes_all = node_group.in_sync.iter().all(|node| due.remove.contains(node));
+        if removes_all && self.holds_replies && cluster.engine.shutdown_elapsed().is_some() {
+            due.remove.clear();
+        }
         if self.newcomers.wait_for_voters(cluster, view) {
             due.add.clear();
         }
