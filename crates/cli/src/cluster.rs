@@ -5,7 +5,7 @@
 //! arguments  the command line               client   the connection to any member
 //! status     the reply to CLUSTER STATUS    report   that reply as text
 //! change     asks, applies and waits        join     adds and replaces nodes
-//! upgrade    `upgrade-check`                minimum  the replicas that a write needs
+//! upgrade    `upgrade-check`
 //! ```
 //!
 //! Must not know: how the cluster plans.
@@ -14,7 +14,6 @@ mod arguments;
 mod change;
 mod client;
 mod join;
-mod minimum;
 mod report;
 mod status;
 mod upgrade;
@@ -28,7 +27,6 @@ use serde_json::json;
 use arguments::{ClusterAction, ShapeOptions};
 use change::{Change, Goal};
 use client::ClusterClient;
-use minimum::MinimumReplicas;
 use status::{Plan, Role, Status};
 
 pub use arguments::ClusterTool;
@@ -90,7 +88,7 @@ fn perform(tool: &ClusterTool) -> Result<Report> {
             return change::wait(client, &goal, Duration::from_secs(*seconds)).map(report::status);
         }
         ClusterAction::Events => return Ok(report::events(&client.json::<Vec<_>>(&["EVENTS"])?)),
-        ClusterAction::UpgradeCheck => return Ok(upgrade::check(client, &status)),
+        ClusterAction::UpgradeCheck => return Ok(upgrade::check(&status)),
         ClusterAction::Pause => {
             client.call(&["SHAPE", "PAUSE"])?;
             return Ok(Report {
@@ -140,16 +138,7 @@ fn state_shape(client: &mut ClusterClient<'_>, shape: &ShapeOptions) -> Result<C
         words.extend(value.iter().flat_map(|value| [*name, value]));
     }
     let title = format!("Keep this shape: {}", words[1..].join(" ").to_lowercase());
-    let mut change = Change::planned(client, &title, &words)?;
-    if let Some(replicas) = shape.replicas.map(usize::from)
-        && let Some(minimum) = MinimumReplicas::read(client, replicas)
-        && replicas < minimum.count
-    {
-        change.warn(format!(
-            "All writes will be refused, because of {minimum}. Lower that on every node first"
-        ));
-    }
-    Ok(change)
+    Change::planned(client, &title, &words)
 }
 
 fn drain(

@@ -62,6 +62,32 @@ pub struct Facts {
     pub has_been_uneven: bool,
     /// The number of steps in the present rebalancing for which [`crate::Step::is_correction`] holds.
     pub corrections: usize,
+    /// The replicas that a write needs by the directives of the node that gathers the facts.
+    pub write_minimum: WriteMinimum,
+}
+
+/// The number of replicas below which a primary refuses writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteMinimum {
+    /// The number that applies whatever the shape is.
+    pub fixed: usize,
+    /// True if [`Self::of_shape`] applies too.
+    pub follows_shape: bool,
+}
+
+impl WriteMinimum {
+    /// Returns the meaning of `min-in-sync-replicas auto`: a shape with two replicas or more needs one of them.
+    pub fn of_shape(state: &ClusterState) -> usize {
+        usize::from(state.intent.shape.is_some_and(|shape| shape.replicas >= 2))
+    }
+
+    /// Returns the number of replicas that a write needs in this state.
+    pub fn replicas(self, state: &ClusterState) -> usize {
+        match self.follows_shape {
+            true => self.fixed.max(Self::of_shape(state)),
+            false => self.fixed,
+        }
+    }
 }
 
 impl Default for Facts {
@@ -72,6 +98,7 @@ impl Default for Facts {
             is_measured: true,
             has_been_uneven: false,
             corrections: 0,
+            write_minimum: WriteMinimum::default(),
         }
     }
 }

@@ -24,7 +24,7 @@ mod simulation;
 mod situation;
 
 pub use balance::BalanceHistory;
-pub use facts::{Facts, Health, HealthHistory, NodeFacts, predecessors};
+pub use facts::{Facts, Health, HealthHistory, NodeFacts, WriteMinimum, predecessors};
 pub use plan::{Plan, Step, StepAction, next_step};
 pub use request::{ShapeChange, ShapeRequest};
 pub use risks::{missing_replicas, risks};

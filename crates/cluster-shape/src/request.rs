@@ -60,7 +60,7 @@ impl ShapeRequest {
         let mut after = state.clone();
         after.intent = self.intent(&Situation::new(state, facts))?;
         let mut plan = Plan::new(&after, facts);
-        plan.warnings = warnings(state, &plan.outcome);
+        plan.warnings = warnings(state, &plan.outcome, facts);
         if let Self::Drain(nodes, DepartureCause::Drain) = self {
             check_shrinking(&Situation::new(&after, facts), nodes, &plan)?;
         }
@@ -167,7 +167,7 @@ impl ShapeRequest {
 }
 
 /// Describes what the cluster loses on its way from `before` to `after`.
-fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+fn warnings(before: &ClusterState, after: &ClusterState, facts: &Facts) -> Vec<String> {
     let mut warnings = Vec::new();
     let shards = after.first_slots();
     let fewer_replicas = match after.intent.shape {
@@ -190,6 +190,13 @@ fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
             ),
         }
     }));
+    if fewer_replicas.is_some_and(|replicas| replicas < facts.write_minimum.replicas(after)) {
+        warnings.push(
+            "Writes will be refused, because min-in-sync-replicas or min-replicas-to-write requires more replicas. \
+             Lower that on every node first"
+                .to_owned(),
+        );
+    }
     let shards_before = before.first_slots().len();
     if shards.len() < shards_before {
         warnings.push(format!(

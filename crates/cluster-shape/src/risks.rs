@@ -51,9 +51,31 @@ pub fn risks(state: &ClusterState, facts: &Facts) -> Vec<String> {
                 )
             }),
         });
+        risks.extend(refused_writes(
+            shard,
+            &copies,
+            facts.write_minimum.replicas(state),
+        ));
         risks.extend(outgrown_members(&now, shard));
     }
     risks
+}
+
+/// Describes a loss that leaves a shard with a copy, but with fewer than `min_replicas` replicas.
+fn refused_writes(shard: &Shard<'_>, copies: &[&Node], min_replicas: usize) -> Option<String> {
+    if min_replicas == 0 || copies.len() <= min_replicas {
+        return None;
+    }
+    let place = match copies.len() - min_replicas {
+        1 => "any of its nodes".to_owned(),
+        // The loss of all copies is a risk of its own.
+        _ if place_with(copies, copies.len()).is_some() => return None,
+        count => place_with(copies, count)?,
+    };
+    Some(format!(
+        "Writes to {} stop with the loss of {place}, because of min-in-sync-replicas or min-replicas-to-write",
+        shard.name()
+    ))
 }
 
 /// Describes the members that the data fills or nearly fills, although another member has more memory.

@@ -17,6 +17,7 @@ pub mod watch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_cluster_shape::WriteMinimum;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::View;
 use holdfast_config::{Config, ReplicationAcks};
@@ -25,8 +26,18 @@ use holdfast_replication::primary::{AttachedReplica, ReplicaStage};
 use crate::Cluster;
 use crate::requests::{self, NodeRequest};
 
-/// With `min-in-sync-replicas auto`, a shape with this many replicas needs one of them in sync.
-const REPLICAS_THAT_REQUIRE_ONE: usize = 2;
+/// Returns the number of replicas that this node's directives require for a write.
+pub(crate) fn write_minimum(config: &Config) -> WriteMinimum {
+    let in_sync = config.min_in_sync_replicas();
+    let connected = match config.min_replicas_max_lag_s() {
+        0 => 0,
+        _ => config.min_replicas_to_write(),
+    };
+    WriteMinimum {
+        fixed: in_sync.unwrap_or(0).max(connected),
+        follows_shape: in_sync.is_none() && config.replication_acks() == ReplicationAcks::InSync,
+    }
+}
 
 /// Returns the value of `min-in-sync-replicas` that applies to this node's group.
 ///
@@ -34,8 +45,7 @@ const REPLICAS_THAT_REQUIRE_ONE: usize = 2;
 /// removing shards refuses no writes.
 pub(crate) fn required_replicas(config: &Config, view: &View) -> usize {
     config.min_in_sync_replicas().unwrap_or_else(|| {
-        let stated = view.state.intent.shape.map_or(0, |shape| shape.replicas);
-        let is_required = stated >= REPLICAS_THAT_REQUIRE_ONE
+        let is_required = WriteMinimum::of_shape(&view.state) > 0
             && config.replication_acks() == ReplicationAcks::InSync
             && view
                 .my_node_group()

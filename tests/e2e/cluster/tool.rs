@@ -287,11 +287,12 @@ fn restarts_and_shapes_respect_the_minimum_of_replicas() -> Result<()> {
     wait_until("an upgrade is safe", || Ok(tool(node, "upgrade-check").is_ok()))?;
     for directive in ["min-in-sync-replicas", "min-replicas-to-write"] {
         node.ok(&format!("CONFIG SET {directive} 1"))?;
-        let cause = format!("because of '{directive} 1'");
-        assert_fails(tool(node, "upgrade-check"), &cause);
-        assert!(tool(node, "shape --replicas 0 --dry-run")?.contains(&cause));
-        assert!(!tool(node, "shape --replicas 1 --dry-run")?.contains(&cause));
+        assert_fails(tool(node, "upgrade-check"), directive);
+        assert!(tool(node, "status")?.contains("Writes to the shard of alpha stop"));
+        assert!(tool(node, "shape --replicas 0 --dry-run")?.contains(directive));
+        assert!(!tool(node, "shape --replicas 1 --dry-run")?.contains(directive));
         node.ok(&format!("CONFIG SET {directive} 0"))?;
+        assert!(!tool(node, "status")?.contains(directive));
     }
     // A second replica can take the place of the one that restarts.
     node.ok("CONFIG SET min-in-sync-replicas 1")?;

@@ -71,11 +71,6 @@ impl Change {
         }))
     }
 
-    /// Adds a warning to the plan.
-    pub fn warn(&mut self, warning: String) {
-        self.plan.warnings.push(warning);
-    }
-
     /// Makes the change complete only when these nodes have left.
     pub fn removing(mut self, nodes: &[&Node]) -> Self {
         self.leaving = nodes.iter().map(|node| node.id.clone()).collect();

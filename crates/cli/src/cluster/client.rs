@@ -70,17 +70,6 @@ impl<'a> ClusterClient<'a> {
         serde_json::from_str(&self.call(words)?).map_err(unreadable)
     }
 
-    /// Returns the value of a directive on the connected node, or `None` if the node does not tell it.
-    pub fn setting(&mut self, name: &str) -> Option<String> {
-        let RespValue::Array(pair) = self.link.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()? else {
-            return None;
-        };
-        match pair.get(1)? {
-            RespValue::Bulk(value) => Some(String::from_utf8_lossy(value).into_owned()),
-            _ => None,
-        }
-    }
-
     /// Returns the status as the connected node sees it.
     pub fn status(&mut self) -> Result<Status> {
         let status = Status::parse(self.json(&["STATUS"])?).map_err(unreadable)?;

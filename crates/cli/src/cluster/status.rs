@@ -20,6 +20,8 @@ pub struct Status {
     pub paused: bool,
     pub leader: Option<String>,
     pub feature_level: u32,
+    /// The number of replicas below which a primary refuses writes.
+    pub min_replicas: usize,
     /// The migrations and syncs in progress.
     pub running: Vec<String>,
     #[serde(flatten)]

@@ -4,16 +4,13 @@ use holdfast_cluster_state::NEWEST_FEATURE_LEVEL;
 use serde_json::json;
 
 use super::Report;
-use super::client::ClusterClient;
-use super::minimum::MinimumReplicas;
 use super::report::{count, list, service};
 use super::status::{Role, State, Status};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub fn check(client: &mut ClusterClient<'_>, status: &Status) -> Report {
-    let stated_replicas = status.shape.as_ref().map_or(0, |shape| shape.replicas);
-    let problems = problems(status, MinimumReplicas::read(client, stated_replicas).as_ref());
+pub fn check(status: &Status) -> Report {
+    let problems = problems(status);
     let mut order: Vec<_> = status.nodes.iter().collect();
     order.sort_by_key(|node| (node.role == Role::Primary, &node.name));
     let raises_level = NEWEST_FEATURE_LEVEL > status.feature_level;
@@ -57,7 +54,7 @@ pub fn check(client: &mut ClusterClient<'_>, status: &Status) -> Report {
     }
 }
 
-fn problems(status: &Status, minimum: Option<&MinimumReplicas>) -> Vec<String> {
+fn problems(status: &Status) -> Vec<String> {
     let mut problems = Vec::new();
     if status.feature_level > NEWEST_FEATURE_LEVEL {
         problems.push(format!(
@@ -88,12 +85,10 @@ fn problems(status: &Status, minimum: Option<&MinimumReplicas>) -> Vec<String> {
                 "{} has no replica, so its slots are down while it restarts",
                 node.name
             ));
-        } else if let Some((replicas, minimum)) = replicas.zip(minimum)
-            && replicas <= minimum.count
-        {
+        } else if replicas.is_some_and(|replicas| replicas <= status.min_replicas) {
             problems.push(format!(
-                "{} refuses writes while a replica restarts, because of {minimum}. Add a replica, or lower that \
-                 on every node",
+                "{} refuses writes while a replica restarts, because of min-in-sync-replicas or \
+                 min-replicas-to-write. Add a replica, or lower that on every node",
                 node.name
             ));
         }

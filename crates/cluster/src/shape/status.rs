@@ -121,6 +121,7 @@ impl Survey {
             "paused": intent.is_paused,
             "leader": leader.as_ref().map(NodeId::as_str),
             "feature_level": state.feature_level,
+            "min_replicas": self.facts.write_minimum.replicas(state),
             "blocked": plan.blocked,
             "running": self.running(),
             "steps": steps(&plan),

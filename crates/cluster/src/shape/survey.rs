@@ -90,6 +90,7 @@ impl Survey {
         };
         let calls: Vec<_> = super::observe(cluster, &view).into_iter().map(ask).collect();
         let (mut facts, mut reports) = (Facts::default(), BTreeMap::new());
+        facts.write_minimum = crate::in_sync::write_minimum(&cluster.engine.config);
         for (id, health, call) in calls {
             let mut node = NodeFacts {
                 health: health.min(Health::Down),
