@@ -40,6 +40,7 @@ scenarios!(kept, finds_nothing_new:
     empty_shard_returns_late,
     killed_primaries,
     kills_during_migrations,
+    primaries_start_late,
     reshard_with_two_databases,
     only_voter_from_an_old_copy,
     restart_with_full_memory,
