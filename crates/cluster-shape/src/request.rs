@@ -190,7 +190,8 @@ fn warnings(before: &ClusterState, after: &ClusterState, facts: &Facts) -> Vec<S
             ),
         }
     }));
-    if fewer_replicas.is_some_and(|replicas| replicas < facts.write_minimum.replicas(after)) {
+    let replicas = after.intent.shape.map(|shape| shape.replicas).or(fewer_replicas);
+    if replicas.is_some_and(|replicas| replicas < facts.write_minimum.replicas(after)) {
         warnings.push(
             "Writes will be refused, because min-in-sync-replicas or min-replicas-to-write requires more replicas. \
              Lower that on every node first"

@@ -68,9 +68,9 @@ fn refused_writes(shard: &Shard<'_>, copies: &[&Node], min_replicas: usize) -> O
     }
     let place = match copies.len() - min_replicas {
         1 => "any of its nodes".to_owned(),
-        // The loss of all copies is a risk of its own.
-        _ if place_with(copies, copies.len()).is_some() => return None,
-        count => place_with(copies, count)?,
+        // The loss of a place with all copies is a risk of its own.
+        count => place_with(copies, count)
+            .filter(|place| Some(place) != place_with(copies, copies.len()).as_ref())?,
     };
     Some(format!(
         "Writes to {} stop with the loss of {place}, because of min-in-sync-replicas or min-replicas-to-write",

@@ -17,6 +17,7 @@ mod survey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use holdfast_base_threads::blocking;
 use holdfast_cluster_shape::{Health, HealthHistory, Plan, StepAction, predecessors};
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 
 pub use driver::reconcile;
 pub use leave::drain_before_exit;
+pub(crate) use leave::may_exit_soon;
 pub use status::{plan_json, status_json};
 pub(crate) use survey::serve;
 
@@ -54,6 +56,8 @@ pub(crate) struct ShapeKeeper {
     /// Describes the step that the driver has to delay because it keeps failing.
     failing_step: Mutex<Option<String>>,
     wants_to_leave: AtomicBool,
+    /// The time of the last SIGTERM that may lead to a drain.
+    signalled_at: Mutex<Option<Instant>>,
 }
 
 /// Checks a request and, unless `is_dry_run`, commits it. Returns the plan that follows from it.

@@ -499,6 +499,15 @@ fn a_replica_that_cannot_apply_a_write_synchronizes_again_even_after_a_restart()
 
 #[test]
 fn a_shard_that_stops_as_a_whole_leaves_every_acknowledged_write_on_its_replica() -> Result<()> {
+    stop_a_shard_and_start_its_replica(false)
+}
+
+#[test]
+fn a_primary_that_considers_a_drain_answers_no_write_without_its_stopping_replica() -> Result<()> {
+    stop_a_shard_and_start_its_replica(true)
+}
+
+fn stop_a_shard_and_start_its_replica(may_primary_drain: bool) -> Result<()> {
     let (primary, replica) = (0, 1);
     let directives = [
         ("appendonly", "yes"),
@@ -511,6 +520,10 @@ fn a_shard_that_stops_as_a_whole_leaves_every_acknowledged_write_on_its_replica(
         Ok(cluster.cluster_info(primary, "cluster_in_sync_replicas")? == "1"
             && cluster.cluster_info(primary, "cluster_raft_voters")? == "3")
     })?;
+    if may_primary_drain {
+        cluster.ask(primary, "CLUSTER SHAPE SHARDS 1 REPLICAS 1")?;
+        cluster[primary].ok("CONFIG SET cluster-drain-on-sigterm yes")?;
+    }
     let address = cluster.address(primary);
     let writer = Writer::start(Ledger::new("key:"), direct(move || Client::connect(address)));
     writer.wait_for(5)?;

@@ -294,6 +294,8 @@ fn restarts_and_shapes_respect_the_minimum_of_replicas() -> Result<()> {
         node.ok(&format!("CONFIG SET {directive} 0"))?;
         assert!(!tool(node, "status")?.contains(directive));
     }
+    node.ok("CONFIG SET min-in-sync-replicas 3")?;
+    assert!(tool(node, "shape --replicas 2 --dry-run")?.contains("Writes will be refused"));
     // A second replica can take the place of the one that restarts.
     node.ok("CONFIG SET min-in-sync-replicas 1")?;
     tool(node, "shape --replicas 2 --yes")?;

@@ -417,7 +417,7 @@ impl Inner {
         // When the whole cluster stops, the replicas ask to leave. A primary that stops too keeps them if none would
         // remain. It would otherwise answer its last writes alone, and they would be lost if it returned late.
         let removes_all = node_group.in_sync.iter().all(|node| due.remove.contains(node));
-        if removes_all && self.holds_replies && cluster.engine.shutdown_elapsed().is_some() {
+        if removes_all && self.holds_replies && crate::shape::may_exit_soon(cluster, view) {
             due.remove.clear();
         }
         if self.newcomers.wait_for_voters(cluster, view) {

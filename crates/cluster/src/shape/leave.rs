@@ -28,12 +28,21 @@ const MIN_VOTERS: usize = 3;
 
 /// Drains this node if it is part of a scale-down. Completes when the node has left the cluster, or has to stay a member.
 pub async fn drain_before_exit(cluster: &Arc<Cluster>) {
+    *cluster.shape.signalled_at.lock() = Some(Instant::now());
     cluster.shape.wants_to_leave.store(true, Ordering::Relaxed);
     match drain(cluster).await {
         Ok(()) => tracing::info!("This node is drained and has left the cluster"),
         Err(why) => tracing::info!("This node stays a member of the cluster: {why}"),
     }
     cluster.shape.wants_to_leave.store(false, Ordering::Relaxed);
+}
+
+/// Returns `true` during a shutdown, and during the first check after SIGTERM, which decides between a drain and a shutdown.
+pub(crate) fn may_exit_soon(cluster: &Cluster, view: &View) -> bool {
+    let signalled_at = *cluster.shape.signalled_at.lock();
+    let is_deciding = signalled_at.is_some_and(|at| at.elapsed() < CHECK_INTERVAL + REPORT_TIMEOUT)
+        && !view.state.intent.is_draining(view.me);
+    is_deciding || cluster.engine.shutdown_elapsed().is_some()
 }
 
 async fn drain(cluster: &Arc<Cluster>) -> Result<(), String> {
