@@ -712,6 +712,7 @@ impl ConsensusEngine {
             must_join: self.must_join(),
             is_confirmed: self.identity.is_confirmed && !self.has_copied_log() && self.halted.is_none(),
             is_stale: self.committed_index() > self.state.index && self.stuck(self.timing.stuck_ms),
+            is_joint: self.is_joint(),
             halted: self.halted.clone(),
             complete_as_of_ms: self
                 .recency

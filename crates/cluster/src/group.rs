@@ -433,6 +433,7 @@ impl ClusterControl for RaftControlPlane {
             committed: status.commit_index,
             last: (status.last_term, status.last_index),
             is_log_failing: self.handle.is_log_failing(),
+            is_joint: status.is_joint,
             feature_level: self.feature_level,
             is_confirmed: status.is_confirmed,
             was_removed: status.was_removed,

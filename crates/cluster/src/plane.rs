@@ -99,6 +99,8 @@ pub struct GroupStatus {
     pub last: (u64, u64),
     /// True if this node cannot write its Raft log because the disk is full or faulty.
     pub is_log_failing: bool,
+    /// True during a change of the voters, while a majority of the former voters is needed too (joint consensus).
+    pub is_joint: bool,
     /// The highest feature level that this node understands.
     pub feature_level: u32,
     /// True if a leader has checked that this process is not a copy of a running node.

@@ -115,7 +115,8 @@ pub fn is_awaited(cluster: &Cluster, view: &View) -> bool {
     let is_spare = view.is_primary()
         && !state.has_slots(me.node_group)
         && me.endpoint.placement.voting != Voting::Witness;
-    predecessors(state, me).any(|old| is_spare || old.voter)
+    // The view shows the new voters before Raft stops counting the former ones.
+    predecessors(state, me).any(|old| is_spare || old.voter || cluster.plane().group().is_joint)
         || is_spare && missing_replicas(cluster, view) > 0
 }
 

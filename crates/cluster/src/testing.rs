@@ -210,6 +210,7 @@ impl ClusterControl for InMemoryControlPlane {
             committed: view.state.index,
             last: (1, view.state.index),
             is_log_failing: false,
+            is_joint: false,
             feature_level: view.state.feature_level,
             is_confirmed: true,
             was_removed: false,

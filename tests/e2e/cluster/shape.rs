@@ -110,7 +110,7 @@ fn a_rolling_restart_without_volumes_loses_nothing() -> Result<()> {
             let info = text(&cluster[node], "CLUSTER INFO")?;
             Ok(info.contains("cluster_state:ok") && info.contains("cluster_catching_up:0"))
         })
-        .with_context(|| steps(&cluster))?;
+        .with_context(|| cluster.logs())?;
     }
     wait_for_shape(&cluster, 1, 3)?;
     verify(&cluster, writes)

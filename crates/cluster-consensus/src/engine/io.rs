@@ -367,6 +367,8 @@ pub struct ConsensusStatus {
     pub must_join: bool,
     /// True if this node cannot apply committed entries, because it cannot write them to its log.
     pub is_stale: bool,
+    /// True during a change of the voters, while a majority of the former voters is needed too (joint consensus).
+    pub is_joint: bool,
     /// The reason why the engine has stopped, if it has.
     pub halted: Option<HaltReason>,
     /// The state has every change that was committed before this time, in ms on the caller's clock. `None` until a

@@ -468,8 +468,19 @@ impl ConsensusEngine {
 
     /// Returns `true` if a membership change is in progress, so the next one must wait.
     fn is_membership_changing(&self) -> bool {
-        let raft = &self.raft.raft;
-        raft.has_pending_conf() || !raft.prs().conf().to_conf_state().voters_outgoing.is_empty()
+        self.raft.raft.has_pending_conf() || self.is_joint()
+    }
+
+    /// Returns `true` while a majority of the former voters is needed too.
+    pub(super) fn is_joint(&self) -> bool {
+        !self
+            .raft
+            .raft
+            .prs()
+            .conf()
+            .to_conf_state()
+            .voters_outgoing
+            .is_empty()
     }
 
     /// Appends the next queued membership change to the log.

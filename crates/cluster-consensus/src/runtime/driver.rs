@@ -224,8 +224,10 @@ impl Driver {
         }
         if let Some(view) = output.view {
             *self.shared.node.lock() = view.me;
-            // A reader of the new view must know whether a removal has caused it.
-            self.shared.status.lock().was_removed = self.engine.status().was_removed;
+            // A reader of the new view must know whether a removal has caused it, and whether its voters decide alone.
+            let (now, mut published) = (self.engine.status(), self.shared.status.lock());
+            (published.was_removed, published.is_joint) = (now.was_removed, now.is_joint);
+            drop(published);
             // A report that is waiting may describe the data of this node's previous group.
             self.shared
                 .reports
