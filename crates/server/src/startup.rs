@@ -383,7 +383,7 @@ impl Signals {
         let Some(cluster) = server.cluster.get().filter(|_| is_wanted).cloned() else {
             return false;
         };
-        let drain = async move { holdfast_cluster::shape::drain_before_exit(&cluster).await };
+        let drain = holdfast_cluster::shape::drain_before_exit(cluster);
         self.drain = Some(holdfast_base_threads::control::spawn(drain));
         true
     }

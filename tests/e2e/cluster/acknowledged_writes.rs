@@ -514,6 +514,10 @@ fn stop_a_shard_and_start_its_replica(may_primary_drain: bool) -> Result<()> {
         ("cluster-failover-time", "3000"),
         ("cluster-node-timeout", "5000"),
         ("replica-lag-max", "10000"),
+        (
+            "cluster-drain-on-sigterm",
+            if may_primary_drain { "yes" } else { "no" },
+        ),
     ];
     let mut cluster = Cluster::start(Setup::one_shard(1, &directives))?;
     wait_until("the replica is in sync, and all nodes vote", || {
@@ -522,7 +526,6 @@ fn stop_a_shard_and_start_its_replica(may_primary_drain: bool) -> Result<()> {
     })?;
     if may_primary_drain {
         cluster.ask(primary, "CLUSTER SHAPE SHARDS 1 REPLICAS 1")?;
-        cluster[primary].ok("CONFIG SET cluster-drain-on-sigterm yes")?;
     }
     let address = cluster.address(primary);
     let writer = Writer::start(Ledger::new("key:"), direct(move || Client::connect(address)));
@@ -530,9 +533,9 @@ fn stop_a_shard_and_start_its_replica(may_primary_drain: bool) -> Result<()> {
 
     // The replica is frozen, so that it cannot leave the in-sync set before the primary has its signal.
     cluster.stop(replica)?;
-    for node in [primary, replica] {
-        cluster.server(node)?.signal(Signal::SIGTERM)?;
-    }
+    cluster.server(primary)?.signal(Signal::SIGTERM)?;
+    // SIGINT never starts a drain.
+    cluster.server(replica)?.signal(Signal::SIGINT)?;
     wait_until("the primary is shutting down", || {
         Ok(cluster.server(primary)?.log().contains("Received SIGTERM"))
     })?;
@@ -541,8 +544,10 @@ fn stop_a_shard_and_start_its_replica(may_primary_drain: bool) -> Result<()> {
         wait_until("the node has shut down", || {
             Ok(cluster.server(node)?.log().contains("ready to exit"))
         })?;
-        cluster.kill(node);
     }
+    let logs = cluster.logs();
+    cluster.kill(primary);
+    cluster.kill(replica);
     let written = writer.finish()?;
 
     cluster.restart_node(replica)?;
@@ -551,6 +556,6 @@ fn stop_a_shard_and_start_its_replica(may_primary_drain: bool) -> Result<()> {
         Ok(client.command("SET probe 1")? == Reply::ok())
     })?;
     let read = |commands: &[_]| client.pipeline(commands);
-    assert_eq!(written.ledger.verify(read)?, [""; 0]);
+    assert_eq!(written.ledger.verify(read)?, [""; 0], "{logs}");
     Ok(())
 }

@@ -27,14 +27,18 @@ const MAX_MISSING_NODES: usize = 1;
 const MIN_VOTERS: usize = 3;
 
 /// Drains this node if it is part of a scale-down. Completes when the node has left the cluster, or has to stay a member.
-pub async fn drain_before_exit(cluster: &Arc<Cluster>) {
+///
+/// The node counts as stopping from this call on, because a busy runtime may poll the future much later.
+pub fn drain_before_exit(cluster: Arc<Cluster>) -> impl Future<Output = ()> {
     *cluster.shape.signalled_at.lock() = Some(Instant::now());
     cluster.shape.wants_to_leave.store(true, Ordering::Relaxed);
-    match drain(cluster).await {
-        Ok(()) => tracing::info!("This node is drained and has left the cluster"),
-        Err(why) => tracing::info!("This node stays a member of the cluster: {why}"),
+    async move {
+        match drain(&cluster).await {
+            Ok(()) => tracing::info!("This node is drained and has left the cluster"),
+            Err(why) => tracing::info!("This node stays a member of the cluster: {why}"),
+        }
+        cluster.shape.wants_to_leave.store(false, Ordering::Relaxed);
     }
-    cluster.shape.wants_to_leave.store(false, Ordering::Relaxed);
 }
 
 /// Returns `true` during a shutdown, and during the first check after SIGTERM, which decides between a drain and a shutdown.
