@@ -35,7 +35,7 @@ const WRONG_PASSWORD: &str = "-WRONGPASS The server refuses the password in REDI
 /// or if the reply is not RESP.
 ///
 /// # Errors
-/// Returns a descriptive error if the server is unreachable or does not reply in time.
+/// Returns a descriptive error if the server is unreachable, closes the connection, or does not reply in time.
 pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
     let line = match read_health_file(options) {
         None => ask_within(options, options)?,
@@ -79,13 +79,21 @@ fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, Str
     });
     match reply {
         Ok(line) => Ok(String::from_utf8_lossy(&line).trim_end().to_owned()),
-        Err(ClientError::Closed | ClientError::TooLarge) => Ok(String::new()),
         Err(ClientError::Tls(error) | ClientError::Io(error)) if tls::is_alert(&error) => {
             Ok(format!("-NOAUTH {error}"))
+        }
+        Err(error) if is_hangup(&error) && target.socket.is_none() && !target.tls => {
+            Err(format!("{name}: {error}. If this is a TLS port, add --tls"))
         }
         Err(ClientError::Timeout) => Err(format!("no answer from {name} in time")),
         Err(error) => Err(format!("{name}: {error}")),
     }
+}
+
+/// Returns `true` if the server has closed or reset the connection, as a TLS port does after a request in plain text.
+fn is_hangup(error: &ClientError) -> bool {
+    matches!(error, ClientError::Closed)
+        || matches!(error, ClientError::Io(cause) if cause.kind() == io::ErrorKind::ConnectionReset)
 }
 
 fn tcp_address(target: &Healthcheck) -> (&str, u16) {
@@ -198,6 +206,10 @@ mod tests {
     }
 
     fn is_healthy(answer: &'static [u8], flags: &str) -> bool {
+        check_answer(answer, flags).unwrap()
+    }
+
+    fn check_answer(answer: &'static [u8], flags: &str) -> Result<bool, String> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
@@ -205,7 +217,7 @@ mod tests {
             stream.read_exact(&mut [0; 14]).unwrap();
             stream.write_all(answer).unwrap();
         });
-        check(port, &format!("--timeout-ms 60000 {flags}")).unwrap()
+        check(port, &format!("--timeout-ms 60000 {flags}"))
     }
 
     #[test]
@@ -216,8 +228,20 @@ mod tests {
         assert!(!is_healthy(b"-LOADING\r\n", ""));
         assert!(is_healthy(b"-LOADING\r\n", "--live"));
         assert!(!is_healthy(b"HTTP/1.1 400 Bad Request\r\n", "--live"));
-        assert!(!is_healthy(b"", ""));
-        assert!(!is_healthy(&[b'x'; 20_000], ""));
+    }
+
+    #[test]
+    fn explains_a_missing_or_endless_reply() {
+        assert!(
+            check_answer(b"", "")
+                .unwrap_err()
+                .contains("closed the connection")
+        );
+        assert!(
+            check_answer(&[b'x'; 20_000], "")
+                .unwrap_err()
+                .contains("too large")
+        );
     }
 
     #[test]

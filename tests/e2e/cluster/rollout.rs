@@ -148,3 +148,18 @@ fn the_health_check_sees_an_outage_behind_a_password_and_tls() -> Result<()> {
     nodes[0].ok("CLUSTER ADDSLOTSRANGE 1 16383")?;
     wait_until("the check passes", || Ok(check("secret")?.0))
 }
+
+#[test]
+fn the_health_check_explains_a_tls_port() -> Result<()> {
+    let nodes = Cluster::start(Setup {
+        tls: true,
+        ..Setup::nodes(1, Formation::Apart, &[])
+    })?;
+    let output = Command::new(Binary::find(Role::Subject)?.path())
+        .args(["healthcheck", "--timeout-ms=60000"])
+        .arg(format!("--port={}", nodes.tls_address(0).port()))
+        .output()?;
+    let text = String::from_utf8(output.stderr)?;
+    ensure!(!output.status.success() && text.contains("add --tls"), "{text}");
+    Ok(())
+}
