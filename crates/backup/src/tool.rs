@@ -49,21 +49,38 @@ pub fn run(args: &[OsString], server: impl FnOnce() -> ServerParts) -> Option<Ex
         .get(1)
         .filter(|name| *name == "backup" || *name == "restore")?;
     let server = server();
+    Some(match name == "backup" {
+        true => parse_and_run(&args[1..], BackupTool::run),
+        false => parse_and_run(&args[1..], |tool: &RestoreTool| tool.run(&server)),
+    })
+}
+
+/// Parses the arguments of a tool, runs it, and prints its result. Wrong arguments give the exit code 1, as in the other
+/// tools, and not clap's 2.
+fn parse_and_run<T: Parser>(args: &[OsString], run: impl FnOnce(&T) -> Result<String>) -> ExitCode {
+    let tool = match T::try_parse_from(args) {
+        Ok(tool) => tool,
+        Err(error) => {
+            let _best_effort = error.print();
+            let is_help = !error.use_stderr();
+            return if is_help {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            };
+        }
+    };
     let outcome = holdfast_base_threads::control::start()
         .map_err(failed)
-        .and_then(|_| match name == "backup" {
-            true => BackupTool::parse_from(&args[1..]).run(),
-            false => RestoreTool::parse_from(&args[1..]).run(&server),
-        });
-    Some(
-        match outcome.and_then(|summary| Ok(writeln!(io::stdout(), "{summary}")?)) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                report(&format!("Error: {error}"));
-                ExitCode::FAILURE
-            }
-        },
-    )
+        .and_then(|_| run(&tool))
+        .and_then(|summary| Ok(writeln!(io::stdout(), "{summary}")?));
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            report(&format!("Error: {error}"));
+            ExitCode::FAILURE
+        }
+    }
 }
 
 #[derive(clap::Args)]

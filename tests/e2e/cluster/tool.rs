@@ -346,6 +346,18 @@ fn all_tools_take_the_flags_of_redis_cli_and_explain_a_bad_connection() -> Resul
 }
 
 #[test]
+fn all_tools_exit_with_1_after_a_wrong_flag() -> Result<()> {
+    for tool in ["backup", "restore", "cluster", "healthcheck", "check-rdb", "demo"] {
+        let output = Command::new(Binary::find(Role::Subject)?.path())
+            .args([tool, "--no-such-flag"])
+            .output()?;
+        assert_eq!(output.status.code(), Some(1), "{tool}");
+        assert!(String::from_utf8(output.stderr)?.contains("--help"), "{tool}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_change_that_lowers_protection_warns_before_it_asks() -> Result<()> {
     let nodes = named_shard()?;
     assert_eq!(
