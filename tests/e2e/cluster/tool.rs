@@ -358,6 +358,28 @@ fn all_tools_exit_with_1_after_a_wrong_flag() -> Result<()> {
 }
 
 #[test]
+fn the_status_of_backups_reports_an_outage() -> Result<()> {
+    let node = &Cluster::single(&[])?[0];
+    let warnings = || -> Result<String> {
+        let output = Command::new(Binary::find(Role::Subject)?.path())
+            .args(["backup", "status", "--json"])
+            .arg(format!("--port={}", node.address().port()))
+            .output()?;
+        serde_json::from_slice::<Value>(&output.stdout)?;
+        Ok(String::from_utf8(output.stderr)?)
+    };
+    node.ok("CLUSTER ADDSLOTSRANGE 0 16381")?;
+    wait_for_outage(node, "DOWN", "2 slots are not assigned")?;
+    let text = warnings()?;
+    assert!(
+        text.starts_with("DOWN: Clients are not being served: 2 slots"),
+        "{text}"
+    );
+    node.ok("CLUSTER ADDSLOTS 16382 16383")?;
+    wait_until("the outage is over", || Ok(warnings()?.is_empty()))
+}
+
+#[test]
 fn a_change_that_lowers_protection_warns_before_it_asks() -> Result<()> {
     let nodes = named_shard()?;
     assert_eq!(

@@ -83,8 +83,11 @@ fn start(link: &mut ServerLink) -> Result<Output> {
 }
 
 fn status(link: &mut ServerLink) -> Result<Output> {
-    let (job, info) = (job(link)?, link.call(&[b"INFO", b"persistence"])?);
+    let (job, info) = (job(link)?, link.call(&[b"INFO", b"persistence", b"cluster"])?);
     let info = String::from_utf8_lossy(bytes(&info));
+    if info.contains("cluster_enabled:1") {
+        report_outage(link);
+    }
     let fields = info
         .lines()
         .filter_map(|line| line.strip_prefix("backup_log_")?.split_once(':'));
@@ -118,6 +121,24 @@ fn status(link: &mut ServerLink) -> Result<Output> {
         format!("{backup}.\n{archive}."),
         json!({ "job": job, "log": log }),
     ))
+}
+
+/// Reports on standard error if the node's cluster is down. A user without the right for CLUSTER INFO only gets a warning.
+fn report_outage(link: &mut ServerLink) {
+    let info = match link.call(&[b"CLUSTER", b"INFO"]) {
+        Ok(info) => String::from_utf8_lossy(bytes(&info)).into_owned(),
+        Err(error) => {
+            return report(&format!(
+                "Warning: cannot tell whether clients are being served: {error}"
+            ));
+        }
+    };
+    if let Some(reason) = info
+        .lines()
+        .find_map(|line| line.strip_prefix("cluster_fail_reason:"))
+    {
+        report(&format!("DOWN: Clients are not being served: {reason}"));
+    }
 }
 
 fn list(store: &dyn BackupStore) -> Result<Output> {
