@@ -14,6 +14,7 @@ mod damaged_files;
 mod durability;
 mod extreme_values;
 mod log_readers;
+mod lost_writes;
 mod module_data;
 mod newer_types;
 mod rdb_round_trips;

@@ -3,23 +3,18 @@
 //!
 //! Must not know: how the leader chooses a primary.
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
 use holdfast_engine::routing::failover_time;
+use holdfast_persistence::lost_writes::{self, EARLIER_FILES};
 use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
 
 use crate::Cluster;
-
-/// Suffix after `dbfilename` for the snapshot that holds lost writes.
-const LOST_WRITES_SUFFIX: &str = ".lost-writes";
-/// Number of earlier such snapshots that are kept, with the suffixes `.1`, `.2` and so on.
-const EARLIER_LOST_WRITES_FILES: usize = 3;
 
 /// What this node knows about the origin of its data.
 #[derive(Debug, Default)]
@@ -227,25 +222,19 @@ fn set_aside_before_sync(cluster: &Cluster, reason: &str) -> Result<(), String> 
 /// # Errors
 /// Returns a clause for the log.
 pub(crate) fn set_aside(cluster: &Cluster, reason: &str) -> Result<(), String> {
-    let named = |suffix: &str| {
-        let mut path = saving::path(&cluster.persistence);
-        path.as_mut_os_string()
-            .push(format!("{LOST_WRITES_SUFFIX}{suffix}"));
-        path
-    };
-    let earlier = (1..=EARLIER_LOST_WRITES_FILES).map(|age| named(&format!(".{age}")));
-    let paths: Vec<PathBuf> = std::iter::once(named("")).chain(earlier).collect();
-    let shown = paths[0].display();
-    let failed = |error: String| format!("it cannot save the data to {shown}: {error}");
-    // Files move only up to the first free name, so that attempts that fail do not push one out each.
-    let free = paths.iter().position(|path| !path.exists());
-    for age in (0..free.unwrap_or(EARLIER_LOST_WRITES_FILES)).rev() {
-        std::fs::rename(&paths[age], &paths[age + 1]).map_err(|error| failed(error.to_string()))?;
-    }
-    saving::save_copy(&cluster.persistence, &paths[0]).map_err(failed)?;
+    let (persistence, snapshot) = (&cluster.persistence, saving::path(&cluster.persistence));
+    let path = lost_writes::free_name(&*persistence.saving.fs, &snapshot).map_err(|error| {
+        format!(
+            "it cannot rename the earlier copies of {}: {error}",
+            snapshot.display()
+        )
+    })?;
+    let shown = path.display();
+    saving::save_copy(persistence, &path)
+        .map_err(|error| format!("it cannot save the data to {shown}: {error}"))?;
     tracing::warn!(
         "{reason}. Its data was saved to {shown}. To get keys back, start a standalone server with a copy of that file \
-         as its dbfilename, and MIGRATE them. Up to {EARLIER_LOST_WRITES_FILES} earlier files are kept beside it. Delete \
+         as its dbfilename, and MIGRATE them. Up to {EARLIER_FILES} earlier files are kept beside it. Delete \
          those that you do not need"
     );
     Ok(())

@@ -90,6 +90,11 @@ pub trait Fs: Send + Sync + Debug {
     fn sync(&self, path: &Path) -> io::Result<()>;
     /// Atomically renames a file, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives the raw contents of `from` a second name, which must not exist. It is a hard link where that is possible,
+    /// and a synced copy elsewhere. The caller must sync the directory.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        copy_raw(self, from, to)
+    }
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Creates a directory unless it already exists. Its parent must exist.
@@ -110,6 +115,15 @@ pub trait Fs: Send + Sync + Debug {
             Err(error) => Err(error),
         }
     }
+}
+
+fn copy_raw(fs: &(impl Fs + ?Sized), from: &Path, to: &Path) -> io::Result<()> {
+    const CHUNK_BYTES: usize = 1 << 20;
+    let mut file = fs.create_plain(to)?;
+    for offset in (0..fs.len(from)?).step_by(CHUNK_BYTES) {
+        file.write_all(&fs.read_at(from, offset, CHUNK_BYTES)?)?;
+    }
+    file.sync()
 }
 
 /// Returns a file's parent directory, which must be synced after a rename.

@@ -105,7 +105,10 @@ pub struct Aof {
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     needs_new_base: AtomicBool,
-    /// `Some` while the writes of a primary wait for that base.
+    /// The [`AofDir::path_prefix`] of the files that a rewrite may replace, because this process has loaded them, written
+    /// them or set them aside.
+    pub(crate) replaceable: Mutex<Option<std::path::PathBuf>>,
+    /// `Some` while the writes of a primary wait for a new base.
     write_stop: Mutex<Option<WriteStop>>,
     /// The log offset up to which the AOF is synced to disk. With `appendfsync no`, this is the written offset instead.
     safe: AtomicU64,
@@ -141,6 +144,7 @@ impl Default for Aof {
             rotation: Mutex::new(None),
             rotates: AtomicBool::new(false),
             needs_new_base: AtomicBool::new(false),
+            replaceable: Mutex::new(None),
             write_stop: Mutex::new(None),
             safe: AtomicU64::new(0),
             synced: AtomicU64::new(0),
@@ -237,6 +241,7 @@ impl Aof {
         self.synced.store(reader.place(), Ordering::Release);
         self.written.store(reader.place(), Ordering::Release);
         self.relied_on.store(0, Ordering::Release);
+        *self.replaceable.lock() = Some(dir.path_prefix());
         let dir = Arc::new(Mutex::new(dir));
         let (messages, inbox) = channel();
         let (own, for_writer, parts) = (messages.clone(), Arc::clone(persistence), Arc::clone(&dir));

@@ -14,6 +14,7 @@ pub mod history;
 pub mod images;
 pub mod leftovers;
 pub mod loading;
+pub mod lost_writes;
 pub mod reconfigure;
 pub mod saving;
 pub mod snapshots;

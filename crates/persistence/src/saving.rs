@@ -15,9 +15,9 @@ use holdfast_persistence_files::rdb::{self, SaveError};
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::SnapshotError;
 
-use crate::Persistence;
 use crate::directory_lock::Neighbours;
 use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, QueuePosition};
+use crate::{Persistence, lost_writes};
 
 /// Minimum time between a failed save and the next automatic attempt, in seconds.
 const RETRY_DELAY_S: i64 = 5;
@@ -198,7 +198,9 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
     cut_made();
     let (walker, file, dirty) = (cut.walker, cut.file, cut.dirty);
     let watcher = Progress(persistence);
-    let saved = rdb::save(&*saving.fs, &path, &temporary(&path), walker, file, &watcher);
+    let saved = lost_writes::mark_snapshot(persistence, &path)
+        .map_err(SaveError::Io)
+        .and_then(|()| rdb::save(&*saving.fs, &path, &temporary(&path), walker, file, &watcher));
     match saved {
         Ok(bytes) => {
             note_saved(persistence, dirty);
@@ -239,6 +241,11 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
     let mut places = locked_stripe_dbs(locked).into_iter();
     let mut writer = holdfast_storage::snapshot::LockedWriter::default();
     let path = path(persistence);
+    let failed = |error: &dyn std::error::Error| {
+        tracing::warn!("Write error saving DB on disk: {error} (file {})", path.display());
+        error.to_string()
+    };
+    lost_writes::mark_snapshot(persistence, &path).map_err(|error| failed(&error))?;
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
         if writer.write_part(file).map_err(std::io::Error::other)? {
             return Ok(true);
@@ -249,17 +256,10 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
         let written = writer.write_keys(locked.stripe_ref(stripe), db, file);
         written.map(|()| true).map_err(std::io::Error::other)
     });
-    match saved {
-        Ok(()) => {
-            note_saved(persistence, persistence.engine.totals().dirty);
-            tracing::info!("DB saved on disk");
-            Ok(())
-        }
-        Err(error) => {
-            tracing::warn!("Write error saving DB on disk: {error} (file {})", path.display());
-            Err(error.to_string())
-        }
-    }
+    saved.map_err(|error| failed(&error))?;
+    note_saved(persistence, persistence.engine.totals().dirty);
+    tracing::info!("DB saved on disk");
+    Ok(())
 }
 
 /// Returns all (stripe, database) pairs, ordered by database.

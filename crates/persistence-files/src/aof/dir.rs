@@ -88,6 +88,10 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> AofDirError + '_ {
     }
 }
 
+fn manifest_name(filename: &str) -> String {
+    format!("{filename}.manifest")
+}
+
 /// Checks that a file of the AOF has not been emptied, as an incomplete copy may be. Only a snapshot shows that, because
 /// it has a header even without keys.
 ///
@@ -145,6 +149,12 @@ impl AofDir {
             }
         }
         Ok(this)
+    }
+
+    /// Returns `true` if [`AofDir::open`] would find a manifest or a single-file AOF. Changes nothing on disk.
+    pub fn exists(fs: &dyn Fs, dir: &Path, appenddirname: &str, filename: &str) -> io::Result<bool> {
+        let manifest = dir.join(appenddirname).join(manifest_name(filename));
+        Ok(fs.exists(&manifest)? || fs.exists(&dir.join(filename))?)
     }
 
     /// Finds AOF files that the manifest does not list. Such files may hold valid data if the manifest is missing,
@@ -240,7 +250,22 @@ impl AofDir {
     }
 
     fn manifest_path(&self) -> PathBuf {
-        self.dir.join(format!("{}.manifest", self.filename))
+        self.dir.join(manifest_name(&self.filename))
+    }
+
+    /// Returns the path with which those of the manifest and the parts begin.
+    pub fn path_prefix(&self) -> PathBuf {
+        self.dir.join(&self.filename)
+    }
+
+    /// [Links](Fs::link) the manifest and its parts into the empty directory `folder`, where no rewrite replaces them.
+    pub fn link_files(&self, folder: &Path) -> Result<(), AofDirError> {
+        let parts = self.manifest.parts().map(|part| part.name.clone());
+        for name in parts.chain([manifest_name(&self.filename)]) {
+            let path = folder.join(&name);
+            self.fs.link(&self.dir.join(&name), &path).map_err(at(&path))?;
+        }
+        self.fs.sync_dir(folder).map_err(at(folder))
     }
 
     fn save(&self, manifest: &Manifest) -> Result<(), AofDirError> {

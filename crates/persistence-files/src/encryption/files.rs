@@ -348,6 +348,10 @@ impl Fs for EncryptedFs {
         self.inner.sync(path)
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.link(from, to)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.inner.rename(from, to)?;
         let mut written = self.written();

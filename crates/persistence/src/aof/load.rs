@@ -27,7 +27,7 @@ use crate::loading::{
     self, Existing, LoadDelay, LoadOptions, LoadProgress, Loaded, LoadedFiles, MemoryGuard, ProgressLogger,
     load_locked, load_stream,
 };
-use crate::{Persistence, saving};
+use crate::{Persistence, lost_writes, saving};
 
 /// Size of the read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 1 << 20;
@@ -88,6 +88,11 @@ pub enum StartError {
         "the append only file cannot be synced: {0}. Repair the disk. If the file was just copied, copy it again"
     )]
     Sync(AofDirError),
+    /// A snapshot that is newer than the AOF could not be set aside.
+    #[error(
+        "{0} may have writes that the append only file lacks, and cannot be set aside: {1}. Move it to another directory"
+    )]
+    NewerSnapshot(PathBuf, io::Error),
     /// The server is shutting down.
     #[error("the load was cancelled")]
     Cancelled,
@@ -110,10 +115,11 @@ const NOT_LAST: &str = " The truncated file is not the last one: later files can
 pub fn open_dir(persistence: &Arc<Persistence>) -> Result<Option<AofDir>, StartError> {
     let is_needed = persistence.engine.cold.tier.has_leftovers();
     if !persistence.engine.config.appendonly() {
-        return match is_needed {
-            true => Err(StartError::OrphanedTier("appendonly is off")),
-            false => Ok(None),
-        };
+        if is_needed {
+            return Err(StartError::OrphanedTier("appendonly is off"));
+        }
+        lost_writes::warn_of_unloaded_aof(persistence);
+        return Ok(None);
     }
     let dir = persistence.aof.open_dir(persistence)?;
     if is_needed && dir.is_empty() {
@@ -166,6 +172,8 @@ pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, 
 /// # Errors
 /// See [`StartError`].
 pub fn resume_aof(persistence: &Arc<Persistence>, mut dir: AofDir, end: AofEnd) -> Result<(), StartError> {
+    lost_writes::keep_snapshot(persistence)
+        .map_err(|error| StartError::NewerSnapshot(saving::path(persistence), error))?;
     let AofEnd { place, position } = end;
     let position = place.map(|place| (place.id, place.offset)).or(position);
     *persistence.loading.at_start.lock() = LoadedFiles {

@@ -21,10 +21,10 @@ use holdfast_tier::BaseSegments;
 use parking_lot::Mutex;
 
 use super::{Aof, AofState, Rotation};
-use crate::Persistence;
 use crate::snapshots::{
     self, Audience, Claim, HeaderOptions, Progress, Purpose, QueuePosition, SnapshotPoint,
 };
+use crate::{Persistence, lost_writes};
 
 /// Snapshot options for an AOF base.
 const BASE: HeaderOptions = HeaderOptions {
@@ -288,9 +288,16 @@ fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce(
     Ok(())
 }
 
+/// Opens the directory of an AOF that is off, for a new base that will replace its files.
+fn open_to_replace(persistence: &Persistence) -> Result<AofDir, String> {
+    let dir = persistence.aof.open_dir(persistence).map_err(|e| e.to_string())?;
+    lost_writes::keep_aof(persistence, &dir)?;
+    Ok(dir)
+}
+
 /// Starts a new append-only file. Existing files are replaced once the base is complete.
 fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
-    let mut dir = persistence.aof.open_dir(persistence).map_err(|e| e.to_string())?;
+    let mut dir = open_to_replace(persistence)?;
     dir.mark_obsolete();
     let temporary = dir.temporary_base();
     let file = dir.begin_increment().map_err(|e| e.to_string())?;
@@ -347,7 +354,7 @@ fn rewrite_while_disabled(
     claim: &Claim,
     cut_made: impl FnOnce(),
 ) -> Result<(), String> {
-    let mut dir = persistence.aof.open_dir(persistence).map_err(|e| e.to_string())?;
+    let mut dir = open_to_replace(persistence)?;
     let result = (|| {
         dir.make_dir().map_err(|e| e.to_string())?;
         let cut = snapshots::cut(persistence, claim, BASE).map_err(|e| e.to_string())?;
@@ -415,7 +422,13 @@ impl NewBase {
     /// Calls [`AofDir::finish_rewrite`].
     fn install(self, persistence: &Persistence, dir: &mut AofDir, first: u64) -> Result<(), String> {
         let finish = || dir.finish_rewrite(first, self.suffix).map_err(|e| e.to_string());
-        persistence.engine.cold.tier.replace_base(&self.segments, finish)
+        persistence
+            .engine
+            .cold
+            .tier
+            .replace_base(&self.segments, finish)?;
+        lost_writes::unmark_snapshot(persistence);
+        Ok(())
     }
 }
 

@@ -200,6 +200,13 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
     )
     .weight(3),
     StepKind::new(
+        "forgotten-aof",
+        "server !replicas appendonly !appenddirname !appendfilename",
+        Argument::None,
+        super::mistakes::start_without_aof,
+    )
+    .weight(2),
+    StepKind::new(
         "staging-copy",
         "cluster three-nodes !shards !spare",
         Argument::None,

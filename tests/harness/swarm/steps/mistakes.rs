@@ -51,6 +51,37 @@ pub(super) fn start_with_wrong_files(run: &mut Run<'_>, step: &Step, node: usize
     swapped.map(|()| is_possible)
 }
 
+/// Starts a server once with `appendonly no`, which it may refuse, and turns the AOF on. The operator notices that keys
+/// are missing, and goes back to the files that the server has set aside.
+pub(super) fn start_without_aof(run: &mut Run<'_>, step: &Step, node: usize) -> Result<bool> {
+    if !run.events.steps.is_empty() || !run.protection.has_aof {
+        return Ok(false);
+    }
+    let aof = run.machines.cluster.data_dir(node).join("appendonlydir");
+    let (kept, aside) = (aof.join("appendonly.aof.lost-writes"), tempfile::tempdir()?);
+    let mut repaired = Ok(());
+    let is_possible = restart(run, &[node], |run| {
+        lock(&run.shared.entries)[node] = None;
+        let cluster = &mut run.machines.cluster;
+        cluster.set_at_next_start(node, "appendonly", "no");
+        let is_started = cluster.restart_node(node).is_ok();
+        cluster.set_at_next_start(node, "appendonly", "yes");
+        repaired = (|| {
+            if is_started {
+                cluster[node].ok("CONFIG SET appendonly yes")?;
+                std::thread::sleep(Duration::from_millis(step.ms));
+            }
+            cluster.kill(node);
+            if kept.exists() {
+                copy_folder(&kept, aside.path())?;
+                replace(&aof, Some(aside.path()))?;
+            }
+            Ok(())
+        })();
+    })?;
+    repaired.map(|()| is_possible)
+}
+
 fn replace(folder: &Path, with: Option<&Path>) -> Result<()> {
     let _absent = std::fs::remove_dir_all(folder);
     with.map_or(Ok(()), |source| copy_folder(source, folder))
