@@ -14,7 +14,9 @@ load_secrets() {
     if [ -n "$file" ]; then HOLDFAST_PASSWORD=$(read_secret "$file"); fi
     if [ -n "${HOLDFAST_BUS_SECRET_FILE:-}" ]; then HOLDFAST_BUS_SECRET=$(read_secret "$HOLDFAST_BUS_SECRET_FILE"); fi
     export HOLDFAST_PASSWORD HOLDFAST_BUS_SECRET
-    unset HOLDFAST_PASSWORD_FILE HOLDFAST_BUS_SECRET_FILE
+    # The server refuses an empty HOLDFAST_PASSWORD_FILE, so it must see that one.
+    [ -z "$file" ] || unset HOLDFAST_PASSWORD_FILE
+    unset HOLDFAST_BUS_SECRET_FILE
 }
 
 # Succeeds if the argument is meant for the server: an option, a configuration file or nothing.

@@ -142,7 +142,7 @@ impl Demo {
 /// that the user takes for protected.
 fn refuse_password() -> Result<()> {
     for name in ["HOLDFAST_PASSWORD", "HOLDFAST_PASSWORD_FILE"] {
-        if std::env::var_os(name).is_some_and(|value| !value.is_empty()) {
+        if std::env::var_os(name).is_some() {
             return Err(format!(
                 "Error: The demo has no password, and listens only on 127.0.0.1. Run 'unset {name}' first."
             ));

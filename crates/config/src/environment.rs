@@ -31,7 +31,8 @@ pub(super) fn read_defaults(settings: &mut Settings) -> Result<(), ConfigError> 
     settings.read_text("variable HOLDFAST_DEFAULTS", text.as_bytes())
 }
 
-/// Reads the variables in [`SECRETS`]. An empty variable counts as unset.
+/// Reads the variables in [`SECRETS`]. An empty variable counts as unset, unless that would leave no password: it may come
+/// from an unset variable of the shell, and the operator would take an open server for protected.
 pub(super) fn read_secrets(settings: &mut Settings) -> Result<(), ConfigError> {
     let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
     for (name, params) in SECRETS {
@@ -43,7 +44,15 @@ pub(super) fn read_secrets(settings: &mut Settings) -> Result<(), ConfigError> {
                 reason,
             })?,
             (None, Some(value)) => value.as_bytes().to_vec(),
-            (None, None) => continue,
+            (None, None) => {
+                let mut empty = [name, &file_variable]
+                    .into_iter()
+                    .filter(|name| env::var_os(name).is_some());
+                match empty.next().filter(|_| params.contains(&Param::Requirepass)) {
+                    Some(variable) => return Err(ConfigError::EmptyPassword(variable.to_owned())),
+                    None => continue,
+                }
+            }
         };
         for param in params {
             let mut line = format!("{} ", param.name()).into_bytes();

@@ -67,6 +67,9 @@ pub enum ConfigError {
         /// What is wrong with the file.
         reason: String,
     },
+    /// The environment variable of this name should give the password, but is empty.
+    #[error("The variable {0} is empty. Give it a value. To run without a password, unset it")]
+    EmptyPassword(String),
     /// A line is invalid.
     #[error(
         "\n*** FATAL CONFIG FILE ERROR (Holdfast {}) ***\nReading the {source_name}, at line {line}\n>>> '{}'\n{reason}{}",

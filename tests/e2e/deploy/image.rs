@@ -103,11 +103,19 @@ fn takes_a_configuration_file_a_password_file_and_extra_flags() -> Result<()> {
     assert_eq!(settings, "protected-mode\nyes\nhz\n17");
     assert!(!shell(&server, "cat /proc/1/cmdline")?.contains("words"));
     for program in ["holdfast", "docker-entrypoint.sh"] {
-        let error = shell(
-            &server,
-            &format!("! HOLDFAST_PASSWORD_FILE=/dev/null timeout 60 {program} 2>&1"),
-        )?;
-        assert!(error.contains("is empty"), "{error}");
+        for variable in [
+            "HOLDFAST_PASSWORD_FILE=/dev/null",
+            "HOLDFAST_PASSWORD_FILE=",
+            "HOLDFAST_PASSWORD=",
+        ] {
+            let error = shell(
+                &server,
+                &format!(
+                    "unset HOLDFAST_PASSWORD_FILE VALKEY_PASSWORD_FILE REDIS_PASSWORD_FILE; ! {variable} timeout 60 {program} 2>&1"
+                ),
+            )?;
+            assert!(error.contains("is empty"), "{error}");
+        }
     }
     Ok(())
 }

@@ -39,6 +39,14 @@ fn a_missing_secret_is_reported_with_its_variable() {
 }
 
 #[test]
+fn an_empty_password_variable_is_refused() {
+    for variable in ["HOLDFAST_PASSWORD", "HOLDFAST_PASSWORD_FILE"] {
+        let options = Options::new().wrapper(&["env", &format!("{variable}=")]);
+        assert_refused(&options, &format!("The variable {variable} is empty"));
+    }
+}
+
+#[test]
 #[ignore = "needs unshare"]
 fn messages_lost_to_a_full_disk_are_counted() -> Result<()> {
     let disk = SmallDisk::new(256)?;
