@@ -44,7 +44,7 @@ impl From<ClientError> for BackupError {
     fn from(error: ClientError) -> Self {
         let advice = match error {
             ClientError::Resolve(_) | ClientError::Connect(_) => {
-                "Check --host and --port, and that the server runs"
+                "Check --host and --port, and that the server runs. If it requires TLS, name its tls-port and add --tls"
             }
             ClientError::Tls(_) => "Check that this is a TLS port, and check --cacert and --sni",
             ClientError::Io(_) | ClientError::Closed => {
