@@ -31,7 +31,7 @@ use crate::archive::segment::Definitions;
 use crate::catalog::{self, BackupManifest, format_time};
 use crate::error::{Result, failed};
 use crate::marker;
-use crate::tool::{ProgressLine, ServerParts, Source, SourceOptions, parse_time, report};
+use crate::tool::{ProgressLine, ServerParts, Source, SourceOptions, outage, parse_time, report};
 use connect::RestoreConnection;
 use node::WriteMode;
 use plan::RestorePlan;
@@ -96,6 +96,7 @@ impl RestoreTool {
             None => format!("Backup {name}"),
         };
         if !self.check {
+            outage::connect(&self.target)?;
             // Fail early if the target is unsuitable, because verifying the backup can take a long time.
             self.open_target(name)?;
         }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod find;
+pub(crate) mod outage;
 
 use std::ffi::OsString;
 use std::io::{self, Write};

@@ -380,6 +380,33 @@ fn the_status_of_backups_reports_an_outage() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_backup_tool_reports_a_dead_shard_on_both_ports() -> Result<()> {
+    let mut nodes = Cluster::start(Setup::standalone(3, 0).directive("cluster-require-full-coverage", "no"))?;
+    nodes.kill(2);
+    for (address, heading) in [
+        (
+            nodes.address(0),
+            "PARTLY DOWN: Clients are not being served on 546",
+        ),
+        (
+            nodes.standalone_address(0),
+            "DOWN: Clients are not being served on at least 1 of 3 shards",
+        ),
+    ] {
+        for action in ["status", "start"] {
+            wait_until(heading, || {
+                let output = Command::new(Binary::find(Role::Subject)?.path())
+                    .args(["backup", action, &format!("--port={}", address.port())])
+                    .output()?;
+                Ok(output.stderr.starts_with(heading.as_bytes()))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn a_change_that_lowers_protection_warns_before_it_asks() -> Result<()> {
     let nodes = named_shard()?;
     assert_eq!(

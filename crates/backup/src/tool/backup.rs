@@ -8,7 +8,7 @@ use holdfast_resp::RespValue;
 use serde_json::{Map, Value, json};
 
 use super::find::FindOptions;
-use super::{ProgressLine, readable_manifest, report};
+use super::{ProgressLine, outage, readable_manifest, report};
 use crate::archive::window::RestoreWindow;
 use crate::catalog::{self, format_time};
 use crate::error::{Result, failed};
@@ -48,8 +48,8 @@ impl BackupTool {
     /// Returns the result to print.
     pub fn run(&self) -> Result<String> {
         let (text, value) = match &self.action {
-            Action::Start(server) => start(&mut server.open(&server.host, server.port)?)?,
-            Action::Status(server) => status(&mut server.open(&server.host, server.port)?)?,
+            Action::Start(server) => start(&mut outage::connect(server)?)?,
+            Action::Status(server) => status(&mut outage::connect(server)?)?,
             Action::List(store) => list(&*store.open()?)?,
             Action::Find(options) => options.run()?,
         };
@@ -83,11 +83,8 @@ fn start(link: &mut ServerLink) -> Result<Output> {
 }
 
 fn status(link: &mut ServerLink) -> Result<Output> {
-    let (job, info) = (job(link)?, link.call(&[b"INFO", b"persistence", b"cluster"])?);
+    let (job, info) = (job(link)?, link.call(&[b"INFO", b"persistence"])?);
     let info = String::from_utf8_lossy(bytes(&info));
-    if info.contains("cluster_enabled:1") {
-        report_outage(link);
-    }
     let fields = info
         .lines()
         .filter_map(|line| line.strip_prefix("backup_log_")?.split_once(':'));
@@ -121,24 +118,6 @@ fn status(link: &mut ServerLink) -> Result<Output> {
         format!("{backup}.\n{archive}."),
         json!({ "job": job, "log": log }),
     ))
-}
-
-/// Reports on standard error if the node's cluster is down. A user without the right for CLUSTER INFO only gets a warning.
-fn report_outage(link: &mut ServerLink) {
-    let info = match link.call(&[b"CLUSTER", b"INFO"]) {
-        Ok(info) => String::from_utf8_lossy(bytes(&info)).into_owned(),
-        Err(error) => {
-            return report(&format!(
-                "Warning: cannot tell whether clients are being served: {error}"
-            ));
-        }
-    };
-    if let Some(reason) = info
-        .lines()
-        .find_map(|line| line.strip_prefix("cluster_fail_reason:"))
-    {
-        report(&format!("DOWN: Clients are not being served: {reason}"));
-    }
 }
 
 fn list(store: &dyn BackupStore) -> Result<Output> {
