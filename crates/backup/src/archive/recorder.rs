@@ -112,6 +112,11 @@ impl Recorder {
         if is_last || self.open.as_ref().is_some_and(is_full) {
             self.close();
         }
+        // A node that was promoted just before its shutdown has not been seen with a lease. The next history will still
+        // descend from its own, and no other node may have archived that.
+        if is_last && self.was_replica && !engine.role.is_replica() {
+            self.uploads.append(&mut self.copies);
+        }
     }
 
     /// Drops the segments that are too old or exceed `limit` bytes. Returns the first one that should have been uploaded.

@@ -150,6 +150,39 @@ fn a_flushall_under_load_is_undone_after_a_failover_and_a_restart() -> Result<()
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_primary_that_stops_right_after_its_promotion_leaves_no_gap() -> Result<()> {
+    let (_dir, path) = directory()?;
+    // The recorder runs on cron ticks, and none should fall between the promotion and the shutdown.
+    let setup = Setup::standalone(1, 1)
+        .directive("appendonly", "yes")
+        .directive("hz", "1");
+    let mut cluster = start_archiving(setup.directive("dynamic-hz", "no"), &path)?;
+    let backups = count_backups(&path)?;
+    for _round in 0..2 {
+        let primary = *cluster.primaries().first().context("a primary")?;
+        cluster.connect_standalone(primary)?.command("INCR counter")?;
+        archived(&[cluster.server(primary)?])?;
+        // The primary hands its role over.
+        for node in [primary, 1 - primary] {
+            cluster.terminate(node)?;
+        }
+        (0..2).try_for_each(|node| cluster.restart_node(node))?;
+        cluster.wait_until_healthy()?;
+        let primaries = primaries(&cluster)?;
+        archived(&primaries)?;
+        wait_for_log_status(primaries[0], "ok")?;
+        assert_eq!(
+            count_backups(&path)?,
+            backups,
+            "the archive has a gap: {}",
+            cluster.logs()
+        );
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "needs faketime"]
 fn wrong_clocks_tear_no_transaction() -> Result<()> {
     let (_dir, path) = directory()?;
