@@ -333,11 +333,13 @@ fn aof_is_toggled_at_runtime() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
     client.command("SET fresh 1")?;
-    // The old files are deleted only after the new base file has been written.
+    // The old files were not loaded, so they remain only in a folder of their own.
     assert_eq!(text(&mut client, "CONFIG SET appendonly yes")?, "+OK");
     assert_eq!(text(&mut client, "WAITAOF 1 0 30000")?, "*2   :1   :0");
     rewritten(&mut client)?;
-    assert_eq!(files(dir.path())?.len(), 3, "{:?}", files(dir.path())?);
+    let names = files(dir.path())?;
+    assert_eq!(names.len(), 4, "{names:?}");
+    assert_eq!(names[2], "appendonly.aof.lost-writes");
     server.kill()?;
     let server = start(Role::Subject, dir.path())?;
     assert_eq!(text(&mut server.connect()?, "KEYS *")?, "*1   \"fresh\"");
