@@ -384,10 +384,29 @@ impl<'r> Run<'r> {
     }
 
     pub fn settle(&mut self) -> Result<()> {
+        match self.wait_until_settled() {
+            // A drain counts as blocked only after five failed migrations. With a rate limit, they outlast one wait.
+            Err(_) if self.shared.has("cluster-slot-migration-max-rate") && self.has_failing_drain() => {
+                self.note("the migrations of a drain fail, so it gets more time to count as blocked");
+                self.wait_until_settled()
+            }
+            result => result,
+        }
+    }
+
+    fn wait_until_settled(&mut self) -> Result<()> {
         self.shared.eventually(|| {
             self.tend()?;
             self.layout = self.ask_layout()?;
             self.ensure_settled()
+        })
+    }
+
+    /// Returns `true` if a node that should leave has had a migration refused for lack of memory.
+    fn has_failing_drain(&self) -> bool {
+        self.events.leaving.iter().any(|node| {
+            let migrations = self.call(*node, "CLUSTER GETSLOTMIGRATIONS");
+            migrations.is_ok_and(|rows| format!("{rows:?}").contains("OOM"))
         })
     }
 
