@@ -121,6 +121,8 @@ pub(super) struct Shared {
     pub has_fault: AtomicBool,
     /// True if the current episode has had a [`Cause::Disturbance`].
     pub is_disturbed: AtomicBool,
+    /// True once a step has set a node's clock. The clocks then differ by whole hours for the rest of the run.
+    pub has_clock_skew: AtomicBool,
     /// The clients hardly pause until this time, so that requests are under way when a step begins.
     pub burst_until: Mutex<Option<Instant>>,
     pub answered: AtomicU64,

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -184,11 +185,9 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
         Node,
         |run, step, node| {
             run.cause(Cause::ClockStep);
-            run.machines
-                .cluster
-                .clock(node)?
-                .set(step.ms as i64 * 36 - 12 * 3600)
-                .map(|()| true)
+            run.shared.has_clock_skew.store(true, Relaxed);
+            let hours = step.ms as i64 / 100 - 12;
+            run.machines.cluster.clock(node)?.set(hours * 3600).map(|()| true)
         },
     )
     .with(Clocks),

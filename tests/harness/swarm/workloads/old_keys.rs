@@ -1,5 +1,7 @@
 //! Keys of every common type that are written once, and that no client touches afterwards.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use anyhow::Result;
 
 use super::{CopyKind, DATA_SLOTS, Workload, episode, filler, key};
@@ -90,6 +92,7 @@ impl OldKey {
 
 fn are_intact(session: &mut Session<'_>) -> Result<bool> {
     let mut is_intact = true;
+    let has_clock_skew = session.shared.has_clock_skew.load(Relaxed);
     each_slot(session, |session, keys| {
         let reads = keys
             .iter()
@@ -99,13 +102,12 @@ fn are_intact(session: &mut Session<'_>) -> Result<bool> {
         for (key, replies) in keys.iter().zip(replies.chunks(2)) {
             let expiry = Reply::Integer(if key.expires { FAR_FUTURE_S } else { -1 });
             let has_value = first_error(&replies[0]).is_none() && contains(&replies[0], &key.value);
-            let is_delayed = matches!(replies[1], Reply::Integer(at) if (1..=MAX_TRANSFER_S).contains(&(at - FAR_FUTURE_S)));
-            if has_value && key.expires && is_delayed {
+            if has_value && key.expires && is_shifted_by_migrate(&replies[1], has_clock_skew) {
                 is_intact = false;
                 let detail = format!("{}: {:?}", key.name, replies[1]);
                 session
                     .shared
-                    .suspect(Check::Loss, "old keys expire later", detail, &[KeyMigration]);
+                    .suspect(Check::Loss, "an expiry has shifted", detail, &[KeyMigration]);
             } else if replies[1] != expiry || !has_value {
                 wrong.push((&key.name, &replies[0], &replies[1]));
                 are_all_volatile &= key.expires && replies[1] == Reply::Integer(-2);
@@ -137,6 +139,21 @@ fn are_intact(session: &mut Session<'_>) -> Result<bool> {
         Ok(())
     })?;
     Ok(is_intact)
+}
+
+/// Returns whether MIGRATE could have turned [`FAR_FUTURE_S`] into this reply of EXPIRETIME. It keeps the time to live,
+/// so the expiry shifts by the transfer, and by the whole hours between the two nodes' clocks.
+fn is_shifted_by_migrate(expiry: &Reply, has_clock_skew: bool) -> bool {
+    let &Reply::Integer(at @ 0..) = expiry else {
+        return false;
+    };
+    let shift = at - FAR_FUTURE_S;
+    let transfer = if has_clock_skew {
+        shift.rem_euclid(3600)
+    } else {
+        shift
+    };
+    shift != 0 && (0..=MAX_TRANSFER_S).contains(&transfer)
 }
 
 fn contains(reply: &Reply, value: &str) -> bool {
