@@ -128,9 +128,13 @@ def shrink():
 
 
 def rolling_upgrade():
+    """A container that stays behind would be replaced by the next `up`, when nobody expects a pause."""
     os.environ["HOLDFAST_IMAGE"] = f"{IMAGE}:new"
     operate(UPGRADE)
     assert set(run("docker-compose", "ps", "--format", "{{.Image}}", *machines()).split()) == {f"{IMAGE}:new"}
+    before = run("docker-compose", "ps", "--quiet")
+    run(*UP)
+    assert run("docker-compose", "ps", "--quiet") == before, "a container was replaced"
 
 
 def destroy(service):
