@@ -50,6 +50,11 @@ impl BalanceHistory {
     }
 }
 
+/// Returns the advice for a slot that is open, which blocks other changes.
+pub(crate) fn moved_by_another_tool(slot: u16) -> String {
+    format!("slot {slot} is being moved by another tool. Let it finish, or run redis-cli --cluster fix")
+}
+
 impl<'s> Situation<'s> {
     /// Chooses the next migration. It has at most `max_bytes`, unless a single slot is larger.
     pub(crate) fn move_slots(&self, max_bytes: u64) -> Choice {
@@ -66,9 +71,7 @@ impl<'s> Situation<'s> {
             );
         }
         if let Some(slot) = self.state.open_slots.keys().next() {
-            return Err(format!(
-                "slot {slot} is being moved by another tool. Let it finish, or run redis-cli --cluster fix"
-            ));
+            return Err(moved_by_another_tool(*slot));
         }
         // Start with the nodes that wait for their drain. Another shard may be kept once they have left.
         let can_wait =

@@ -5,6 +5,7 @@
 use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Intent, Node};
 use holdfast_cluster_state::{MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 
+use crate::balance::moved_by_another_tool;
 use crate::situation::{Shard, Situation};
 use crate::{Facts, Health};
 
@@ -120,6 +121,14 @@ impl Situation<'_> {
         let moves = self.move_slots(u64::MAX).err();
         if !self.retiring.is_empty() {
             return moves;
+        }
+        let is_leaving = |group: &NodeGroupId| {
+            let mut members = self.state.node_groups[group].members();
+            members.any(|id| self.intent.departures.contains_key(&id)) && !self.state.has_slots(*group)
+        };
+        let mut open = self.state.open_slots.iter();
+        if let Some((slot, _)) = open.find(|(_, marks)| marks.targets().any(|group| is_leaving(&group))) {
+            return Some(moved_by_another_tool(*slot));
         }
         if let Some(shard) = self.active.iter().find(|shard| self.is_short(shard)) {
             return Some(self.lacks_copies(shard));

@@ -59,7 +59,7 @@ impl<'s> Situation<'s> {
                 || state
                     .open_slots
                     .values()
-                    .any(|marks| [marks.importing, marks.migrating_to].contains(&Some(group.id)));
+                    .any(|marks| marks.targets().any(|target| target == group.id));
             if intent.retiring.contains(&group.id) {
                 retiring.push(shard);
             } else if !shard.slots.is_empty() || intent.growing.contains(&group.id) {

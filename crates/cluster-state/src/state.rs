@@ -276,6 +276,12 @@ impl ClusterState {
             .is_some_and(|node_group| self.owners.contains(&node_group.number))
     }
 
+    /// Iterates over the slots that a node group imports key by key, in ascending order.
+    pub fn imported_slots(&self, node_group: NodeGroupId) -> impl Iterator<Item = u16> {
+        let marks = self.open_slots.iter();
+        marks.filter_map(move |(slot, marks)| (marks.importing == Some(node_group)).then_some(*slot))
+    }
+
     /// Returns the node group that a node belongs to.
     pub fn node_group_of(&self, node: NodeId) -> Option<&NodeGroup> {
         self.node_groups.get(&self.nodes.get(&node)?.node_group)

@@ -110,14 +110,9 @@ fn discard(cluster: &Cluster) -> bool {
 
 fn is_unused(view: &View) -> bool {
     view.my_node_group().is_none_or(|group| {
-        let imports = view
-            .state
-            .open_slots
-            .values()
-            .any(|marks| marks.importing == Some(group.id));
         group.replicas.is_empty()
             && !view.state.has_slots(group.id)
-            && !imports
+            && view.state.imported_slots(group.id).next().is_none()
             && view.incoming_slots().is_empty()
     })
 }

@@ -254,6 +254,31 @@ fn the_last_node_of_a_shard_is_drained_and_a_removed_primary_claims_no_slots() -
 
 #[test]
 #[ignore = "slow"]
+fn a_node_that_imports_a_slot_is_removed_only_if_it_is_dead() -> Result<()> {
+    let mut cluster = start(1, &[])?;
+    launch(&mut cluster, 2..4)?;
+    let source = node_of(&cluster, &wait_for_shape(&cluster, 1, 4)?["shards"][0]["primary"])?;
+    let (from, to, slot) = (cluster.id(source), cluster.id(3), 7);
+    cluster[3].ok(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
+    let forget = format!("CLUSTER FORGET {to}");
+    let refusal = format!("imports slot {slot}");
+    for (node, line) in [(source, &forget), (3, &format!("CLUSTER REPLICATE {from}"))] {
+        let reply = text(&cluster[node], line)?;
+        assert!(reply.contains(&refusal), "{line}: {reply}");
+    }
+    expect(
+        &cluster,
+        &format!("CLUSTER DRAIN {to}"),
+        &format!("slot {slot} is being moved by another tool"),
+    )?;
+
+    cluster.kill(3);
+    expect(&cluster, &forget, "OK")?;
+    wait_for_shape(&cluster, 1, 3).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_status_says_why_a_replica_cannot_sync() -> Result<()> {
     let cluster = start(1, &[("cluster-shards", "1")])?;
     let replica = node_of(

@@ -75,7 +75,7 @@ pub enum ClusterEntry {
     Barrier,
     /// Adds a node as the primary of a new node group (CLUSTER MEET). It joins the Raft group as a learner.
     NodeJoin(Newcomer),
-    /// Removes a node that serves no slots (CLUSTER FORGET).
+    /// Removes a node that neither owns nor imports slots (CLUSTER FORGET).
     NodeLeave {
         /// The node to remove.
         node: NodeId,

@@ -70,3 +70,10 @@ pub struct OpenSlot {
     /// The node group marked with SETSLOT IMPORTING. It accepts commands for the slot after ASKING.
     pub importing: Option<NodeGroupId>,
 }
+
+impl OpenSlot {
+    /// Iterates over the node groups that either mark names as the target. Usually both name the same one.
+    pub fn targets(&self) -> impl Iterator<Item = NodeGroupId> + use<> {
+        [self.migrating_to, self.importing].into_iter().flatten()
+    }
+}

@@ -148,6 +148,12 @@ pub enum Rejected {
     /// The node owns slots.
     #[error("To set a master the node must be empty and without assigned slots.")]
     HasSlots(NodeId),
+    /// The node imports this slot key by key, so it may have the only copy of some keys.
+    #[error(
+        "Node {0} imports slot {1}, and may have the only copy of some keys. Let that move finish, or run \
+         redis-cli --cluster fix"
+    )]
+    ImportsSlot(NodeId, u16),
     /// The node has replicas.
     #[error("Node {0} has replicas")]
     HasReplicas(NodeId),

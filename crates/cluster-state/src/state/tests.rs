@@ -177,6 +177,24 @@ fn the_owner_keeps_its_keys_when_an_importer_takes_the_slot() {
 }
 
 #[test]
+fn a_primary_that_imports_a_slot_neither_leaves_nor_becomes_a_replica() {
+    let mut state = cluster();
+    apply(&mut state, &ClusterEntry::NodeJoin(newcomer(5, &[]))).unwrap();
+    let mark = |importer| ClusterEntry::MarkImporting { slot: 7, importer };
+    let leave = ClusterEntry::NodeLeave { node: node(5) };
+    let replicate = ClusterEntry::SetReplica {
+        node: node(5),
+        primary: node(1),
+    };
+    apply(&mut state, &mark(Some(node(5)))).unwrap();
+    for entry in [&leave, &replicate] {
+        assert_eq!(apply(&mut state, entry), Err(Rejected::ImportsSlot(node(5), 7)));
+    }
+    apply(&mut state, &mark(None)).unwrap();
+    apply(&mut state, &leave).unwrap();
+}
+
+#[test]
 fn a_failover_cancels_a_migration() {
     let mut state = cluster();
     let id = MigrationId::from_bytes([1; 20]);

@@ -38,9 +38,7 @@ impl KeyHolders {
     pub fn of(state: &ClusterState) -> Self {
         let owners = state.owners().chunk_by(u16::eq).map(|run| run[0]);
         let marked = state.open_slots.values();
-        let targets = marked
-            .flat_map(|marks| [marks.migrating_to, marks.importing])
-            .flatten();
+        let targets = marked.flat_map(|marks| marks.targets());
         let targets = targets.filter_map(|id| Some(state.node_groups.get(&id)?.number));
         let numbers: BTreeSet<u16> = owners.chain(targets).collect();
         let groups = numbers
@@ -119,7 +117,7 @@ pub(super) fn included_slots(view: &View, holds_moves: bool) -> (SlotSet, SlotCo
     let own_group = view.my_node_group().map(|group| group.id);
     for (&slot, marks) in &view.state.open_slots {
         if view.group_owns(slot) {
-            let targets = [marks.migrating_to, marks.importing].into_iter().flatten();
+            let targets = marks.targets();
             let groups = targets.filter_map(|id| view.state.node_groups.get(&id));
             coverage.targets.extend(groups.map(|group| group.number));
         } else if marks.importing == own_group {

@@ -177,9 +177,10 @@ impl Driver {
             survey::fail_over(cluster, to, fence.epoch).await
         } else {
             match cluster.plane().propose(step.action.entry(revision, unique)).await {
-                Err(PlaneError::Rejected(Rejected::StateChanged | Rejected::UnknownNode(_), _)) => {
-                    return true;
-                }
+                Err(PlaneError::Rejected(
+                    Rejected::StateChanged | Rejected::UnknownNode(_) | Rejected::ImportsSlot(..),
+                    _,
+                )) => return true,
                 // A node that removes itself may get no answer.
                 Err(_) if !may_drive(cluster) || cluster.view().state.nodes.len() == 1 => return false,
                 result => result.map(drop).map_err(|error| error.to_string()),

@@ -76,7 +76,11 @@ impl ClusterState {
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
                     }),
             };
-            if let Some(primary) = primary {
+            // A primary that has begun to import meanwhile must keep its keys.
+            let has_keys = self
+                .primary_node_group(*id)
+                .is_ok_and(|own| self.ensure_serves_no_keys(own).is_err());
+            if let Some(primary) = primary.filter(|_| !has_keys) {
                 changes.extend(self.set_replica(*id, primary)?);
             }
         }

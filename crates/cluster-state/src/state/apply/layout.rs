@@ -29,6 +29,7 @@ impl ClusterState {
             if !node_group.replicas.is_empty() {
                 return Err(Rejected::HasReplicas(*id));
             }
+            self.ensure_serves_no_keys(node_group)?;
             if !seen.insert(*id) {
                 return Err(Rejected::SameNode);
             }

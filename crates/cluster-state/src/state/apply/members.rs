@@ -51,7 +51,7 @@ impl ClusterState {
         Ok(changes)
     }
 
-    /// Removes a node. It must have no slots or replicas, and must not be the only voter.
+    /// Removes a node. A primary must have no replicas, and neither own nor import slots. The only voter cannot leave.
     pub(super) fn leave(&mut self, id: NodeId) -> Outcome {
         let node = self.node(id)?;
         if self.nodes.len() == 1 {
@@ -62,9 +62,7 @@ impl ClusterState {
         }
         let (raft_id, node_group) = (node.raft_id, self.node_group(node.node_group)?);
         if node_group.primary == id {
-            if self.has_slots(node_group.id) {
-                return Err(Rejected::HasSlots(id));
-            }
+            self.ensure_serves_no_keys(node_group)?;
             if !node_group.replicas.is_empty() {
                 return Err(Rejected::HasReplicas(id));
             }
@@ -152,8 +150,19 @@ impl ClusterState {
         );
     }
 
+    /// Checks that a node group can be removed without a loss of keys: it neither owns nor imports a slot.
+    pub(super) fn ensure_serves_no_keys(&self, node_group: &NodeGroup) -> Result<(), Rejected> {
+        if self.has_slots(node_group.id) {
+            return Err(Rejected::HasSlots(node_group.primary));
+        }
+        match self.imported_slots(node_group.id).next() {
+            Some(slot) => Err(Rejected::ImportsSlot(node_group.primary, slot)),
+            None => Ok(()),
+        }
+    }
+
     /// Removes a node from its node group. If the node was the primary, also removes the group; the caller must have
-    /// checked that the group has no slots or other members.
+    /// checked that the group has no other members, and passes [`Self::ensure_serves_no_keys`].
     pub(super) fn remove_from_node_group(&mut self, id: NodeId) {
         let Some(node_group_id) = self.nodes.get(&id).map(|node| node.node_group) else {
             return;
@@ -171,7 +180,7 @@ impl ClusterState {
         }
     }
 
-    /// Cancels a removed node group's migrations, and clears the MIGRATING and IMPORTING states that refer to it.
+    /// Cancels a removed node group's migrations, and clears the MIGRATING states that refer to it.
     fn forget_marks(&mut self, gone: crate::ids::NodeGroupId) {
         let running: Vec<_> = self
             .migrations
@@ -190,7 +199,6 @@ impl ClusterState {
             .into_iter()
             .filter_map(|(slot, mut mark)| {
                 mark.migrating_to = mark.migrating_to.filter(|node_group| *node_group != gone);
-                mark.importing = mark.importing.filter(|node_group| *node_group != gone);
                 (mark != Default::default()).then_some((slot, mark))
             })
             .collect::<BTreeMap<_, _>>();

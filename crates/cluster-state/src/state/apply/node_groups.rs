@@ -18,9 +18,7 @@ impl ClusterState {
             };
         }
         let moved: Vec<NodeId> = if old.primary == node {
-            if self.has_slots(old.id) {
-                return Err(Rejected::HasSlots(node));
-            }
+            self.ensure_serves_no_keys(&old)?;
             old.members().collect()
         } else {
             vec![node]

@@ -340,8 +340,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let release = release_node_group(ask, node)?;
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
-        if let Some(release) = release {
-            agree(&cluster, release).await?;
+        for entry in release {
+            agree(&cluster, entry).await?;
         }
         match agree(&cluster, ClusterEntry::NodeLeave { node }).await {
             // `UnknownNode` counts as success, because a concurrent CLUSTER FORGET may have removed the node first.
@@ -355,14 +355,14 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Builds the Raft entry that must be committed before a dead primary can be removed. The entry passes the primary's
-/// slots to a replica. If there is no replica, it leaves the slots unassigned. Returns `None` if no entry is needed.
-fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
+/// Builds the Raft entries that must be committed before a dead primary can be removed. They pass the primary's slots
+/// and imports to a replica. If there is no replica, they leave the slots unassigned and end the imports.
+fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Vec<ClusterEntry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
     let node_group = ask.view.state.node_group_of(node);
     let Some(node_group) = node_group.filter(|node_group| node_group.primary == node && is_dead(&node))
     else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     if let Some(alive) = node_group.replicas.iter().find(|id| !is_dead(id)) {
         let [node, alive] = [node, *alive].map(|id| ask.view.state.name_of(id));
@@ -372,7 +372,7 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
     }
     // All replicas are dead too. Promote one anyway, so that its data is served if it ever comes back.
     if let Some(successor) = node_group.in_sync.first().or(node_group.replicas.first()) {
-        return Ok(Some(ClusterEntry::Failover {
+        return Ok(vec![ClusterEntry::Failover {
             fence: Fence {
                 node_group: node_group.id,
                 epoch: node_group.epoch,
@@ -380,11 +380,21 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
             to: *successor,
             kind: FailoverKind::Forced,
             incarnation: 0,
-        }));
+        }]);
+    }
+    let imported = ask.view.state.imported_slots(node_group.id);
+    let mut entries =
+        Vec::from_iter(imported.map(|slot| ClusterEntry::MarkImporting { slot, importer: None }));
+    if !entries.is_empty() {
+        tracing::warn!(
+            "CLUSTER FORGET: node {} was importing {} slots. The keys that had already moved to it are gone",
+            ask.view.state.name_of(node),
+            entries.len()
+        );
     }
     let slots = ask.view.state.slots_of(node_group.id);
     if slots.is_empty() {
-        return Ok(None);
+        return Ok(entries);
     }
     tracing::warn!(
         "CLUSTER FORGET: node {} was the last one with the keys of {} slots, which are now unserved. \
@@ -392,10 +402,11 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
         ask.view.state.name_of(node),
         slots.len()
     );
-    Ok(Some(ClusterEntry::RemoveSlots {
+    entries.push(ClusterEntry::RemoveSlots {
         slots,
         node: Some(node),
-    }))
+    });
+    Ok(entries)
 }
 
 /// CLUSTER REPLICATE (node-id|NO ONE)
