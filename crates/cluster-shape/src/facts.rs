@@ -41,7 +41,7 @@ pub struct NodeFacts {
     pub has_keys: bool,
     /// True if the node is a replica that is not in sync, by its own account.
     pub is_catching_up: bool,
-    /// True while a primary without slots deletes its former keys, or has open transactions over several shards.
+    /// True while a primary without slots deletes or examines its former keys, or has open transactions over several shards.
     pub is_cleaning_up: bool,
     /// True if the node has received SIGTERM and waits to be drained.
     pub wants_to_leave: bool,

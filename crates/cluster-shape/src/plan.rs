@@ -122,13 +122,8 @@ impl Situation<'_> {
         if !self.retiring.is_empty() {
             return moves;
         }
-        let is_leaving = |group: &NodeGroupId| {
-            let mut members = self.state.node_groups[group].members();
-            members.any(|id| self.intent.departures.contains_key(&id)) && !self.state.has_slots(*group)
-        };
-        let mut open = self.state.open_slots.iter();
-        if let Some((slot, _)) = open.find(|(_, marks)| marks.targets().any(|group| is_leaving(&group))) {
-            return Some(moved_by_another_tool(*slot));
+        if let Some(advice) = self.unfinished_import() {
+            return Some(advice);
         }
         if let Some(shard) = self.active.iter().find(|shard| self.is_short(shard)) {
             return Some(self.lacks_copies(shard));
@@ -152,6 +147,24 @@ impl Situation<'_> {
                     shape.replicas + 1
                 )
             })
+        })
+    }
+
+    /// Explains why a node without slots cannot leave, if it is the target of a slot that moves key by key.
+    fn unfinished_import(&self) -> Option<String> {
+        let open = self.state.open_slots.iter();
+        let (slot, group) = open
+            .flat_map(|(slot, marks)| marks.targets().map(|id| (*slot, &self.state.node_groups[&id])))
+            .find(|(_, group)| {
+                !self.state.has_slots(group.id)
+                    && group.members().any(|id| self.intent.departures.contains_key(&id))
+            })?;
+        Some(match self.facts.of(group.primary).health {
+            health if health > Health::Down => moved_by_another_tool(slot),
+            _ => format!(
+                "{} is down, and may have keys of slot {slot}. Start it, or give up those keys with CLUSTER FORGET",
+                self.state.name_of(group.primary)
+            ),
         })
     }
 

@@ -1,4 +1,5 @@
 //! The keys of slots that have changed their owner without a migration, for example by CLUSTER DELSLOTS and ADDSLOTS.
+//! Also the keys that an import has left behind, if its mark was cleared before they had moved on.
 //!
 //! No other node may have these keys, so they are not deleted. The primary marks their slots as importing, as it does
 //! for such keys in its files. That mark survives restarts and failovers, and lets `redis-cli --cluster fix` find them.
@@ -30,10 +31,17 @@ pub(crate) struct DoubtfulKeys {
     is_checking: AtomicBool,
 }
 
+impl DoubtfulKeys {
+    /// Returns `true` while this node may have keys that no importing mark protects.
+    pub fn may_exist(&self) -> bool {
+        !self.slots.lock().is_empty()
+    }
+}
+
 /// Starts to check the slots that now have another owner.
 pub(crate) fn reconcile(cluster: &Arc<Cluster>) {
     let keys = &cluster.doubtful;
-    if keys.slots.lock().is_empty() || cluster.engine.is_loading() || cluster.is_discarding() {
+    if !keys.may_exist() || cluster.engine.is_loading() || cluster.is_discarding() {
         return;
     }
     let is_current = match cluster.engine.role.is_replica() {
@@ -91,8 +99,7 @@ async fn check(cluster: &Arc<Cluster>) -> bool {
     forget(cluster, used.iter().chain(empty).filter(is_unchanged));
     if now.is_primary() && !filled.is_empty() && !cluster.is_discarding() {
         tracing::warn!(
-            "This node has keys in the slots {:?}, which other nodes have taken without a migration. Setting them to \
-             importing state. {ADVICE}",
+            "This node has keys in the slots {:?}, which other nodes own. Setting them to importing state. {ADVICE}",
             filled.ranges()
         );
         for slot in Vec::from_iter(filled.iter()) {

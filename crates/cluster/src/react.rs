@@ -134,7 +134,8 @@ fn invalidate_leaving_keys(engine: &Engine, view: &View, lost: &SlotSet) {
     }
 }
 
-/// Schedules the keys of the `lost` slots for removal if a migration has moved them. Other keys are kept.
+/// Schedules the keys of the `lost` slots for removal if a migration has moved them. Other keys are kept, and
+/// so are those of an import that has ended without the slot.
 fn note_strays(cluster: &Cluster, before: &View, view: &View, lost: &SlotSet) {
     let group_of = |view: &View| view.my_node_group().map(|group| (view.state.cluster, group.id));
     let Some((_, group)) = group_of(view).filter(|group| Some(*group) == group_of(before)) else {
@@ -142,11 +143,14 @@ fn note_strays(cluster: &Cluster, before: &View, view: &View, lost: &SlotSet) {
         *cluster.doubtful.slots.lock() = SlotSet::new();
         return;
     };
-    if lost.is_empty() {
-        return;
-    }
     let mut strays = SlotSet::new();
     let mut doubtful = cluster.doubtful.slots.lock();
+    // A slot has only one importing mark, so other nodes' commands can end an import whose keys are still here.
+    for slot in before.state.imported_slots(group) {
+        if !has(view, slot) && !is_importing(view, slot) {
+            doubtful.insert(slot);
+        }
+    }
     for slot in lost.iter().filter(|slot| !has(view, *slot)) {
         let dropped = Dropped::Strays { group, slot };
         if view.state.check_drop(dropped, Observed::NOTHING).is_err() {

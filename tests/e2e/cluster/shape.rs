@@ -261,16 +261,18 @@ fn a_node_that_imports_a_slot_is_removed_only_if_it_is_dead() -> Result<()> {
     let (from, to, slot) = (cluster.id(source), cluster.id(3), 7);
     cluster[3].ok(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
     let forget = format!("CLUSTER FORGET {to}");
-    let refusal = format!("imports slot {slot}");
-    for (node, line) in [(source, &forget), (3, &format!("CLUSTER REPLICATE {from}"))] {
-        let reply = text(&cluster[node], line)?;
-        assert!(reply.contains(&refusal), "{line}: {reply}");
-    }
+    let reply = text(&cluster[source], &forget)?;
+    assert!(reply.contains(&format!("imports slot {slot}")), "{reply}");
     expect(
         &cluster,
         &format!("CLUSTER DRAIN {to}"),
         &format!("slot {slot} is being moved by another tool"),
     )?;
+
+    // An importer without keys may become a replica.
+    cluster[2].ok(&format!("CLUSTER SETSLOT {} IMPORTING {from}", slot + 1))?;
+    cluster[2].ok(&format!("CLUSTER REPLICATE {from}"))?;
+    cluster[2].ok("CLUSTER REPLICATE NO ONE")?;
 
     cluster.kill(3);
     expect(&cluster, &forget, "OK")?;

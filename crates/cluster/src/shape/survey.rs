@@ -189,7 +189,9 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         is_unavailable,
         is_loading,
         is_catching_up: in_sync::is_catching_up(cluster, &view),
-        is_cleaning_up: view.is_primary() && slots.is_empty() && (is_deleting || has_transactions),
+        is_cleaning_up: view.is_primary()
+            && slots.is_empty()
+            && (is_deleting || has_transactions || cluster.doubtful.may_exist()),
         wants_to_leave: cluster.shape.wants_to_leave.load(Ordering::Relaxed),
         trouble: trouble(cluster, &view),
         failing_sync: failing_sync(cluster, &view),

@@ -429,19 +429,36 @@ pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let mine = ask.view.my_node_group().map(|node_group| node_group.id);
     let has_slots = mine.is_some_and(|node_group| ask.view.state.has_slots(node_group));
     if ask.view.is_primary() && (has_slots || ask.has_keys()) {
-        return Err(error(
-            "To set a master the node must be empty and without assigned slots.",
-        ));
+        return Err(error(Rejected::HasSlots(me)));
     }
     let cluster = Arc::clone(ask.cluster);
-    let pending = cluster
-        .plane()
-        .propose(ClusterEntry::SetReplica { node: me, primary });
     Ok(ok_after(Box::pin(async move {
-        pending.await?;
+        end_empty_imports(&cluster).await?;
+        let entry = ClusterEntry::SetReplica { node: me, primary };
+        cluster.plane().propose(entry).await?;
         in_sync::notify_primary(&cluster, primary).await;
         Ok(())
     })))
+}
+
+/// Clears the importing marks of a primary without keys, so that it can become a replica. Fails if a key has arrived
+/// meanwhile. Its slot is then marked again.
+async fn end_empty_imports(cluster: &Cluster) -> Result<(), PlaneError> {
+    let view = cluster.view();
+    let own = view.my_node_group().filter(|_| view.is_primary());
+    let slots = Vec::from_iter(own.iter().flat_map(|group| view.state.imported_slots(group.id)));
+    if slots.is_empty() {
+        return Ok(());
+    }
+    for slot in slots {
+        let entry = ClusterEntry::MarkImporting { slot, importer: None };
+        cluster.plane().propose(entry).await?;
+    }
+    cluster.view_owner.applied().await;
+    match holdfast_cluster::slots::total(&cluster.engine.keyspace) {
+        0 => Ok(()),
+        _ => Err(PlaneError::Failed(Rejected::HasSlots(view.me).to_string())),
+    }
 }
 
 /// Turns a replica into a primary without slots or keys.
