@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::client::Client;
+use holdfast_tests::client::{Client, REPLY_TIMEOUT};
 use holdfast_tests::cluster::{Cluster, Formation, Setup};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::server::{Binary, Role};
@@ -27,10 +27,13 @@ fn start_writer(nodes: &Cluster) -> Writer {
     Writer::start(Ledger::new("key:"), direct(connect))
 }
 
+/// A command that removes a password waits for every node, for up to a lease. That outlasts the timeout of `Cluster::ask`.
 fn ask_all(nodes: &Cluster, command: &str) -> Result<()> {
-    NODES
-        .into_iter()
-        .try_for_each(|node| nodes.ask(node, command).map(drop))
+    NODES.into_iter().try_for_each(|node| {
+        let mut client = nodes.connect(node)?;
+        client.set_timeout(REPLY_TIMEOUT);
+        client.text(&Vec::from_iter(command.split(' '))).map(drop)
+    })
 }
 
 fn restart(nodes: &mut Cluster, node: usize, directives: &[(&str, &str)], writer: &Writer) -> Result<()> {
