@@ -9,6 +9,7 @@ mod dropping_data;
 mod faults;
 mod forks;
 mod idle;
+mod importers;
 mod lifecycle;
 mod new_shard;
 mod node_reports;

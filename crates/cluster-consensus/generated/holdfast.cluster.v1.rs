@@ -656,7 +656,7 @@ pub struct Profile {
 pub struct Entry {
     #[prost(
         oneof = "entry::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 28, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 27, 40, 41, 70, 71, 72, 73"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 74, 11, 50, 12, 13, 14, 15, 28, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 27, 40, 41, 70, 71, 72, 73"
     )]
     pub kind: ::core::option::Option<entry::Kind>,
 }
@@ -914,6 +914,8 @@ pub mod entry {
         MarkMigrating(Mark),
         #[prost(message, tag = "10")]
         MarkImporting(Mark),
+        #[prost(message, tag = "74")]
+        EndImports(AssignSlots),
         #[prost(message, tag = "11")]
         SetReplica(SetReplica),
         #[prost(message, tag = "50")]
@@ -1095,8 +1097,8 @@ pub mod state {
         pub slot: u32,
         #[prost(string, tag = "2")]
         pub migrating_to: ::prost::alloc::string::String,
-        #[prost(string, tag = "3")]
-        pub importing: ::prost::alloc::string::String,
+        #[prost(string, repeated, tag = "3")]
+        pub importers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Migration {

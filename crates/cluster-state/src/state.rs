@@ -279,7 +279,12 @@ impl ClusterState {
     /// Iterates over the slots that a node group imports key by key, in ascending order.
     pub fn imported_slots(&self, node_group: NodeGroupId) -> impl Iterator<Item = u16> {
         let marks = self.open_slots.iter();
-        marks.filter_map(move |(slot, marks)| (marks.importing == Some(node_group)).then_some(*slot))
+        marks.filter_map(move |(slot, marks)| marks.importers.contains(&node_group).then_some(*slot))
+    }
+
+    /// Returns `true` if a node group owns slots or imports any key by key, so that it may have keys that no other has.
+    pub fn may_have_keys(&self, node_group: NodeGroupId) -> bool {
+        self.has_slots(node_group) || self.imported_slots(node_group).next().is_some()
     }
 
     /// Returns the node group that a node belongs to.

@@ -90,14 +90,13 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
             // need them.
             Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &migrated_slots) => {}
             // The slot cannot be marked while it migrates. The import is refused because of these keys.
-            Route::Elsewhere { importing: false, .. } if view.is_moving(slot) => {
+            Route::Elsewhere { importing: false, .. } if view.is_moving_atomically(slot) => {
                 cluster.doubtful.slots.lock().insert(slot)
             }
             Route::Unassigned { .. } => free.insert(slot),
             Route::Elsewhere { importing: false, .. } => {
                 others += 1;
-                let importer = Some(me);
-                changes.push(ClusterEntry::MarkImporting { slot, importer });
+                changes.push(ClusterEntry::MarkImporting { slot, importer: me });
             }
         }
     }

@@ -1,5 +1,5 @@
 //! The keys of slots that have changed their owner without a migration, for example by CLUSTER DELSLOTS and ADDSLOTS.
-//! Also the keys that an import has left behind, if its mark was cleared before they had moved on.
+//! Also a key that has arrived for an import whose end was committed only after its proposal had timed out.
 //!
 //! No other node may have these keys, so they are not deleted. The primary marks their slots as importing, as it does
 //! for such keys in its files. That mark survives restarts and failovers, and lets `redis-cli --cluster fix` find them.
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::{Cluster, react, slots};
 
 /// Tells an operator what to do with the keys of slots that were marked as importing.
-pub(crate) const ADVICE: &str = "The keys are kept here, and are not served. Run redis-cli --cluster fix to move them \
+pub const ADVICE: &str = "The keys are kept here, and are not served. Run redis-cli --cluster fix to move them \
     to the owners. To discard them, send CLUSTER FLUSHSLOT and CLUSTER SETSLOT STABLE for each slot to this node";
 /// Interval between checks of slots that have keys, but could not be marked.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,7 +83,9 @@ async fn check(cluster: &Arc<Cluster>) -> bool {
     let all = cluster.doubtful.slots.lock().clone();
     let view = cluster.view();
     let is_used = |slot: &u16| view.group_owns(*slot) || react::is_importing(&view, *slot);
-    let is_due = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { .. }) && !view.is_moving(*slot);
+    let is_due = |slot: &u16| {
+        matches!(view.route(*slot), Route::Elsewhere { .. }) && !view.is_moving_atomically(*slot)
+    };
     let (used, due): (SlotSet, SlotSet) = (
         all.iter().filter(is_used).collect(),
         all.iter().filter(is_due).collect(),
@@ -103,7 +105,7 @@ async fn check(cluster: &Arc<Cluster>) -> bool {
             filled.ranges()
         );
         for slot in Vec::from_iter(filled.iter()) {
-            let importer = Some(now.me);
+            let importer = now.me;
             if let Err(error) = cluster
                 .plane()
                 .propose(ClusterEntry::MarkImporting { slot, importer })

@@ -192,7 +192,7 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
     let view = cluster.view();
     let node_group = view
         .my_node_group()
-        .filter(|node_group| view.state.has_slots(node_group.id));
+        .filter(|node_group| view.state.may_have_keys(node_group.id));
     let hand_over = |until| {
         node_group.is_some_and(|node_group| {
             let mut replicas = in_sync::nearest(cluster, &view);
@@ -251,7 +251,7 @@ fn awaits_second_copy(cluster: &Cluster) -> bool {
     let view = cluster.view();
     let Some(group) = view
         .my_node_group()
-        .filter(|group| view.state.has_slots(group.id))
+        .filter(|group| view.state.may_have_keys(group.id))
     else {
         return false;
     };

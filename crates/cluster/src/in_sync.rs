@@ -96,7 +96,7 @@ pub fn is_catching_up(cluster: &Cluster, view: &View) -> bool {
         return false;
     };
     let is_settled = node_group.in_sync.contains(&view.me) || declines_promotion(view, view.me);
-    view.state.has_slots(node_group.id) && !(is_settled && cluster.replication.follower.is_up())
+    view.state.may_have_keys(node_group.id) && !(is_settled && cluster.replication.follower.is_up())
 }
 
 /// Returns `true` if this node is a connected replica whose acknowledgements the primary waits for.

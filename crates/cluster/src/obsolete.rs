@@ -110,9 +110,6 @@ fn discard(cluster: &Cluster) -> bool {
 
 fn is_unused(view: &View) -> bool {
     view.my_node_group().is_none_or(|group| {
-        group.replicas.is_empty()
-            && !view.state.has_slots(group.id)
-            && view.state.imported_slots(group.id).next().is_none()
-            && view.incoming_slots().is_empty()
+        group.replicas.is_empty() && !view.state.may_have_keys(group.id) && view.incoming_slots().is_empty()
     })
 }

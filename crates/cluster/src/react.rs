@@ -145,7 +145,7 @@ fn note_strays(cluster: &Cluster, before: &View, view: &View, lost: &SlotSet) {
     };
     let mut strays = SlotSet::new();
     let mut doubtful = cluster.doubtful.slots.lock();
-    // A slot has only one importing mark, so other nodes' commands can end an import whose keys are still here.
+    // The end of an import can be committed after its proposal has timed out, and a key may have arrived by then.
     for slot in before.state.imported_slots(group) {
         if !has(view, slot) && !is_importing(view, slot) {
             doubtful.insert(slot);
@@ -173,12 +173,12 @@ fn note_strays(cluster: &Cluster, before: &View, view: &View, lost: &SlotSet) {
 fn has_left_as_replica(before: &View, now: &View) -> bool {
     let was_replica = before.my_node_group().is_some() && !before.is_primary();
     // A replica can become the primary of a different node group in two ways:
-    // - It was detached from its group. Its new group has no slots, and its data must be flushed.
-    // - It joined another group and was promoted there. That group has slots, and the data must be kept.
+    // - It was detached from its group. Its new group neither owns nor imports slots, and its data must be flushed.
+    // - It joined another group and was promoted there. That group does, and the data must be kept.
     let is_detached = before
         .my_node_group()
         .zip(now.my_node_group())
-        .is_some_and(|(old, new)| old.id != new.id && !now.state.has_slots(new.id));
+        .is_some_and(|(old, new)| old.id != new.id && !now.state.may_have_keys(new.id));
     was_replica && (is_detached || before.state.cluster != now.state.cluster) && now.is_primary()
 }
 

@@ -130,15 +130,8 @@ impl SearchCluster for SearchNode {
 
     fn foreign_slots(&self) -> holdfast_search::ExcludedSlots {
         let view = self.routing.view();
-        let own_group = view.my_node_group().map(|group| group.id);
-        let imports = |slot| {
-            view.state
-                .open_slots
-                .get(&slot)
-                .is_some_and(|marks| marks.importing == own_group)
-        };
         (0..SLOTS)
-            .filter(|&slot| !view.group_owns(slot) && !imports(slot))
+            .filter(|&slot| !view.group_owns(slot) && !crate::react::is_importing(&view, slot))
             .collect()
     }
 

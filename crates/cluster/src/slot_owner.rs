@@ -1,4 +1,4 @@
-//! Changes the owner of a slot without moving its keys (CLUSTER SETSLOT NODE).
+//! Changes the owner of a slot without moving its keys (CLUSTER SETSLOT NODE), and ends imports (STABLE).
 //!
 //! A node deletes the keys of a slot that it has lost. Only the owner knows whether it has any, so only the owner
 //! proposes the change. Any other node passes the request on. That matters because `redis-cli --cluster reshard` asks
@@ -75,8 +75,7 @@ pub(crate) fn give(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()>
             Some(owner) if owner == view.me => {}
             Some(_) | None => return Err(OWNER_CHANGED),
         }
-        // After a restart or a promotion, the node group may have keys that this node does not have yet.
-        if history::data(&cluster).0 != DataSource::Memory || cluster.engine.role.is_replica() {
+        if may_lack_keys(&cluster) {
             return Err(PlaneError::TryAgain(
                 "the owner of the slot does not serve it yet",
             ));
@@ -92,6 +91,36 @@ pub(crate) fn give(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()>
         }
         commit(&cluster, &view, slot, to).await
     })
+}
+
+/// Ends this primary's imports of `slots`. Returns `None` if it has keys in any of them, because only the importing mark
+/// keeps a node with such keys in the cluster. The caller must hold no locks.
+pub fn end_imports(cluster: &Arc<Cluster>, slots: SlotSet) -> Option<Pending<()>> {
+    // No key may arrive between the check and the commit.
+    let stop = pause_writes(cluster, slots.clone());
+    let may_lack_keys = may_lack_keys(cluster);
+    if slots
+        .iter()
+        .any(|slot| database_with_keys(cluster, slot, 0).is_some())
+    {
+        return None;
+    }
+    let (cluster, importer) = (Arc::clone(cluster), cluster.view().me);
+    Some(Box::pin(async move {
+        if may_lack_keys {
+            return Err(PlaneError::TryAgain("this node does not serve its data yet"));
+        }
+        let entry = ClusterEntry::EndImports { importer, slots };
+        let committed = cluster.plane().propose(entry).await;
+        cluster.view_owner.applied().await;
+        drop(stop);
+        committed.map(drop)
+    }))
+}
+
+/// Returns `true` after a restart or a promotion, while the node group may have keys that this node does not have yet.
+fn may_lack_keys(cluster: &Cluster) -> bool {
+    history::data(cluster).0 != DataSource::Memory || cluster.engine.role.is_replica()
 }
 
 async fn ask_owner(cluster: Arc<Cluster>, owner: NodeId, slot: u16, to: NodeId) -> Result<(), PlaneError> {

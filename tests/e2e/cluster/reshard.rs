@@ -223,44 +223,6 @@ fn a_slot_stays_open_while_its_importer_has_keys_in_another_database() -> Result
 
 #[test]
 #[ignore = "needs redis-cli"]
-fn an_importer_with_keys_gets_its_mark_back() -> Result<()> {
-    let nodes = Cluster::one_owner(3, &[("cluster-failover-time", "3000")])?;
-    let (from, to, other) = (&nodes[SOURCE], &nodes[TARGET], &nodes[2]);
-    let (key, import) = (key(0, ""), format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id()));
-    let stable = "CLUSTER SETSLOT 0 STABLE";
-    let wait_for_mark = || {
-        wait_until("the importer has its mark again", || {
-            let view = to.text(&["CLUSTER", "NODES"])?;
-            Ok(view
-                .lines()
-                .any(|line| line.contains("myself") && line.contains("[0-<-")))
-        })
-    };
-    from.ok(&format!("SET {key} kept"))?;
-    to.ok(&import)?;
-    from.ok(&format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id()))?;
-    from.ok(&format!(
-        "MIGRATE 127.0.0.1 {} {key} 0 60000",
-        to.address().port()
-    ))?;
-    from.ok(stable)?;
-
-    other.ok(&import)?;
-    other.ok(stable)?;
-    wait_for_mark()?;
-    to.ok(stable)?;
-    wait_for_mark()?;
-    let reply = from.connect()?.command(&format!("CLUSTER FORGET {}", to.id()))?;
-    ensure!(reply.is_error(), "{reply:?}");
-
-    wait_until("the key is served", || {
-        run_redis_cli(&["--cluster", "fix", &from.address().to_string()])?;
-        Ok(nodes.client().run_each(&[vec!["GET".to_owned(), key.clone()]])?[0].text() == Some("kept"))
-    })
-}
-
-#[test]
-#[ignore = "needs redis-cli"]
 fn redis_cli_stops_at_a_slot_with_keys_in_another_database() -> Result<()> {
     reshard_with_another_database(true)
 }

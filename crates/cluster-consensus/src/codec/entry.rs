@@ -53,7 +53,11 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
         }),
         ClusterEntry::MarkImporting { slot, importer } => Kind::MarkImporting(message::Mark {
             slot: (*slot).into(),
-            node: text(*importer),
+            node: importer.to_string(),
+        }),
+        ClusterEntry::EndImports { importer, slots } => Kind::EndImports(message::AssignSlots {
+            node: importer.to_string(),
+            slots: encode_slots(slots),
         }),
         ClusterEntry::SwapReplicas { one, other } => Kind::SwapReplicas(message::SwapReplicas {
             one: one.to_string(),
@@ -267,7 +271,11 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
             },
             Kind::MarkImporting(m) => ClusterEntry::MarkImporting {
                 slot: slot(m.slot)?,
-                importer: optional(&m.node, node_id)?,
+                importer: node_id(&m.node)?,
+            },
+            Kind::EndImports(m) => ClusterEntry::EndImports {
+                importer: node_id(&m.node)?,
+                slots: decode_slots(&m.slots)?,
             },
             Kind::SwapReplicas(m) => ClusterEntry::SwapReplicas {
                 one: node_id(&m.one)?,

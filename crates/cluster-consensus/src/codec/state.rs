@@ -79,7 +79,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
             .map(|(slot, mark)| message::OpenSlot {
                 slot: (*slot).into(),
                 migrating_to: text(mark.migrating_to),
-                importing: text(mark.importing),
+                importers: mark.importers.iter().map(ToString::to_string).collect(),
             })
             .collect(),
         migrations: state.migrations.values().map(encode_migration).collect(),
@@ -169,7 +169,11 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
     for m in &state.open_slots {
         let mark = OpenSlot {
             migrating_to: optional(&m.migrating_to, node_group_id)?,
-            importing: optional(&m.importing, node_group_id)?,
+            importers: m
+                .importers
+                .iter()
+                .map(|id| node_group_id(id))
+                .collect::<Result<_, _>>()?,
         };
         decoded.open_slots.insert(slot(m.slot)?, mark);
     }

@@ -43,6 +43,7 @@ impl ClusterState {
             ClusterEntry::MoveSlots { to, slots, fences } => self.move_slots(*to, slots, fences),
             ClusterEntry::MarkMigrating { slot, to } => self.mark_migrating(*slot, *to),
             ClusterEntry::MarkImporting { slot, importer } => self.mark_importing(*slot, *importer),
+            ClusterEntry::EndImports { importer, slots } => self.end_imports(*importer, slots),
             ClusterEntry::Layout { node_groups } => self.lay_out(node_groups),
             ClusterEntry::Former { node, former, others } => self.report_former_role(*node, former, others),
             ClusterEntry::GiveUp { node } => self.give_up(*node),

@@ -103,7 +103,7 @@ impl ClusterState {
                 )
             }
             Dropped::Copy(node) => {
-                let Some(own) = self.node_group_of(node).filter(|own| self.has_slots(own.id)) else {
+                let Some(own) = self.node_group_of(node).filter(|own| self.may_have_keys(own.id)) else {
                     return Ok(0);
                 };
                 // A primary that is over its limit is about to evict or to refuse writes.

@@ -135,12 +135,20 @@ pub enum ClusterEntry {
         /// The migration target. It must be the primary of another node group. `None` clears the MIGRATING state.
         to: Option<NodeId>,
     },
-    /// Sets or clears a slot's importing mark (CLUSTER SETSLOT IMPORTING).
+    /// Adds a node group to the importers of a slot (CLUSTER SETSLOT IMPORTING).
     MarkImporting {
         /// The slot.
         slot: u16,
-        /// The primary that imports the slot. It must not be the slot's owner. `None` clears the IMPORTING state.
-        importer: Option<NodeId>,
+        /// The primary that imports the slot. It must not be the slot's owner.
+        importer: NodeId,
+    },
+    /// Removes a node group from the importers of slots. Only its primary knows whether it has keys in them, so only that
+    /// node proposes this, unless an operator gives it up with CLUSTER FORGET.
+    EndImports {
+        /// The primary that imports the slots.
+        importer: NodeId,
+        /// The slots.
+        slots: SlotSet,
     },
     /// Atomically sets up a cluster that has no assigned slots: divides all slots among the primaries and attaches
     /// their replicas (`cluster-initial-primaries`).
@@ -379,6 +387,7 @@ impl ClusterEntry {
             | ClusterEntry::MoveSlots { .. }
             | ClusterEntry::MarkMigrating { .. }
             | ClusterEntry::MarkImporting { .. }
+            | ClusterEntry::EndImports { .. }
             | ClusterEntry::Layout { .. }
             | ClusterEntry::Former { .. }
             | ClusterEntry::GiveUp { .. }

@@ -87,10 +87,9 @@ impl ClusterState {
             former.is_empty() || self.assigned() == 0,
             "former roles are kept only until slots are assigned",
         )?;
-        for mark in self.open_slots.values() {
+        for marks in self.open_slots.values() {
             let known = |id| self.node_groups.contains_key(&id);
-            ensure(mark.migrating_to.is_none_or(known), "a mark names a shard")?;
-            ensure(mark.importing.is_none_or(known), "a mark names a shard")?;
+            ensure(marks.targets().all(known), "a mark names a shard")?;
         }
         Ok(())
     }

@@ -3,6 +3,8 @@
 //!
 //! Must not know: how keys are transferred.
 
+use std::collections::BTreeSet;
+
 use crate::ids::{MigrationId, NodeGroupId};
 use crate::slots::SlotSet;
 
@@ -62,18 +64,19 @@ impl Migration {
 
 /// The MIGRATING and IMPORTING marks that CLUSTER SETSLOT has set on one slot. The marks survive a failover because
 /// they refer to node groups rather than nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OpenSlot {
     /// The node group that CLUSTER SETSLOT MIGRATING named as the target. If a client asks the slot's owner for a
     /// missing key, the owner replies with an ASK redirect to this group.
     pub migrating_to: Option<NodeGroupId>,
-    /// The node group marked with SETSLOT IMPORTING. It accepts commands for the slot after ASKING.
-    pub importing: Option<NodeGroupId>,
+    /// The node groups that import the slot. They accept commands for it after ASKING, and may have the only copy of some
+    /// keys. A group's mark ends only when it gets the slot, or by [`super::ClusterEntry::EndImports`].
+    pub importers: BTreeSet<NodeGroupId>,
 }
 
 impl OpenSlot {
-    /// Iterates over the node groups that either mark names as the target. Usually both name the same one.
-    pub fn targets(&self) -> impl Iterator<Item = NodeGroupId> + use<> {
-        [self.migrating_to, self.importing].into_iter().flatten()
+    /// Iterates over the node groups that a mark names as a target. Usually the same one comes twice.
+    pub fn targets(&self) -> impl Iterator<Item = NodeGroupId> {
+        self.migrating_to.iter().chain(&self.importers).copied()
     }
 }

@@ -149,7 +149,8 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
         (n(), any_slots(), proptest::collection::vec(fences(), 0..2))
             .prop_map(|(to, slots, fences)| ClusterEntry::MoveSlots { to, slots, fences }),
         (0u16..9, option()).prop_map(|(slot, to)| ClusterEntry::MarkMigrating { slot, to }),
-        (0u16..9, option()).prop_map(|(slot, importer)| ClusterEntry::MarkImporting { slot, importer }),
+        (0u16..9, n()).prop_map(|(slot, importer)| ClusterEntry::MarkImporting { slot, importer }),
+        (n(), any_slots()).prop_map(|(importer, slots)| ClusterEntry::EndImports { importer, slots }),
         (n(), n()).prop_map(|(node, primary)| ClusterEntry::SetReplica { node, primary }),
         (n(), n()).prop_map(|(one, other)| ClusterEntry::SwapReplicas { one, other }),
         (n(), 1u8..9).prop_map(|(node, n)| ClusterEntry::Detach {

@@ -169,28 +169,29 @@ fn only_an_in_sync_replica_is_promoted() {
 #[test]
 fn the_owner_keeps_its_keys_when_an_importer_takes_the_slot() {
     let mut state = cluster();
-    let (slot, importer) = (7, Some(node(2)));
+    let (slot, importer) = (7, node(2));
     apply(&mut state, &ClusterEntry::MarkImporting { slot, importer }).unwrap();
     let slots = SlotSet::from_iter([slot]);
     apply(&mut state, &ClusterEntry::TakeSlots { node: node(2), slots }).unwrap();
-    assert_eq!(state.open_slots[&slot].importing, Some(node_group(1)));
+    assert_eq!(state.open_slots[&slot].importers, [node_group(1)].into());
 }
 
 #[test]
 fn a_primary_that_imports_a_slot_neither_leaves_nor_becomes_a_replica() {
     let mut state = cluster();
     apply(&mut state, &ClusterEntry::NodeJoin(newcomer(5, &[]))).unwrap();
-    let mark = |importer| ClusterEntry::MarkImporting { slot: 7, importer };
+    let (slot, importer) = (7, node(5));
     let leave = ClusterEntry::NodeLeave { node: node(5) };
     let replicate = ClusterEntry::SetReplica {
         node: node(5),
         primary: node(1),
     };
-    apply(&mut state, &mark(Some(node(5)))).unwrap();
+    apply(&mut state, &ClusterEntry::MarkImporting { slot, importer }).unwrap();
     for entry in [&leave, &replicate] {
         assert_eq!(apply(&mut state, entry), Err(Rejected::ImportsSlot(node(5), 7)));
     }
-    apply(&mut state, &mark(None)).unwrap();
+    let slots = SlotSet::from_iter([slot]);
+    apply(&mut state, &ClusterEntry::EndImports { importer, slots }).unwrap();
     apply(&mut state, &leave).unwrap();
 }
 
@@ -415,7 +416,7 @@ fn view_routes_slots() {
         &mut state,
         &ClusterEntry::MarkImporting {
             slot: 3,
-            importer: Some(node(2)),
+            importer: node(2),
         },
     )
     .unwrap();

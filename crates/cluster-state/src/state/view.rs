@@ -119,8 +119,12 @@ impl View {
 
     /// Returns `true` if the slot is migrating, atomically or key by key.
     pub fn is_moving(&self, slot: u16) -> bool {
-        let mut migrations = self.state.migrations.values();
-        self.state.open_slots.contains_key(&slot) || migrations.any(|m| m.slots.contains(slot))
+        self.state.open_slots.contains_key(&slot) || self.is_moving_atomically(slot)
+    }
+
+    /// Returns `true` if the slot is part of a running atomic migration.
+    pub fn is_moving_atomically(&self, slot: u16) -> bool {
+        self.state.migrations.values().any(|m| m.slots.contains(slot))
     }
 
     /// Returns the slots of all running migrations to this node's group.
@@ -151,11 +155,9 @@ impl View {
             });
             return Route::Mine { migrating_to };
         }
-        let importing = marks.and_then(|marks| marks.importing).is_some_and(|id| {
-            self.state
-                .node_groups
-                .get(&id)
-                .is_some_and(|node_group| node_group.number == self.my_number)
+        let importing = marks.is_some_and(|marks| {
+            self.my_node_group()
+                .is_some_and(|node_group| marks.importers.contains(&node_group.id))
         });
         match self
             .state

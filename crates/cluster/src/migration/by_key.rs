@@ -20,7 +20,9 @@ pub fn required_replicas(cluster: &Cluster, slot: u16) -> Result<usize, DropRefu
         return Ok(0);
     };
     let owner = view.state.owner(slot).map(|group| group.id);
-    let mut groups = [marks.migrating_to, owner, marks.importing].into_iter().flatten();
+    let mut groups = (marks.migrating_to.into_iter())
+        .chain(owner)
+        .chain(marks.targets());
     let Some(to) = groups.find(|id| *id != own.id) else {
         return Ok(0);
     };

@@ -120,7 +120,7 @@ pub(super) fn included_slots(view: &View, holds_moves: bool) -> (SlotSet, SlotCo
             let targets = marks.targets();
             let groups = targets.filter_map(|id| view.state.node_groups.get(&id));
             coverage.targets.extend(groups.map(|group| group.number));
-        } else if marks.importing == own_group {
+        } else if own_group.is_some_and(|id| marks.importers.contains(&id)) {
             slots.insert(slot);
             coverage.imports = true;
         }
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_node_that_imports_its_first_slot_must_be_asked() {
-        let (before, importer) = (cluster(), Some(node(3)));
+        let (before, importer) = (cluster(), node(3));
         let open = after(&before, ClusterEntry::MarkImporting { slot: 5, importer });
         assert_eq!(KeyHolders::of(&before).nodes, [node(1), node(2)]);
         let answers = [1, 2, 3].map(|number| answer(number, &open));

@@ -290,7 +290,7 @@ fn importing_slot_is_served_after_asking() {
     let mut s = node.fixture.session();
     node.agree(Change::MarkImporting {
         slot: B,
-        importer: Some(node.me),
+        importer: node.me,
     });
     // Without ASKING, the client is redirected. The redirect is delayed briefly, in case this node is about to learn
     // that it owns the slot.

@@ -66,7 +66,20 @@ pub(super) fn leave_open(run: &mut Run<'_>, step: &Step, _: usize) -> Result<boo
         source,
         &format!("CLUSTER SETSLOT {slot} MIGRATING {}", cluster.id(target)),
     )?;
-    move_keys(run, source, target, slot, 0).map(|_| true)
+    move_keys(run, source, target, slot, 0)?;
+    let other = run.layout.shard(step.shard + 2).primary;
+    if step.ms.is_multiple_of(2) && other != source && are_up(run, &[other]) {
+        // A second tool chooses another target, and gives up.
+        let import = format!("CLUSTER SETSLOT {slot} IMPORTING {}", cluster.id(source));
+        run.call(other, &import)?;
+        run.call(other, &format!("CLUSTER SETSLOT {slot} STABLE"))?;
+        let view = run.text(target, "CLUSTER NODES")?;
+        ensure!(
+            view.contains(&format!("[{slot}-<-")) || !view.contains("myself,master"),
+            "the first target has lost its importing mark"
+        );
+    }
+    Ok(true)
 }
 
 /// Repairs the open slots as `docs/guide/cluster.md` says: with `redis-cli --cluster fix`, and by hand for the keys of other

@@ -115,7 +115,7 @@ impl ClusterState {
                 changes.extend(self.mark_migrating(*slot, Some(*to)).unwrap_or_default());
             }
             for slot in &former.arriving {
-                changes.extend(self.mark_importing(*slot, Some(now)).unwrap_or_default());
+                changes.extend(self.mark_importing(*slot, now).unwrap_or_default());
             }
         }
         Ok(changes)
@@ -344,7 +344,7 @@ mod tests {
         let open: Vec<_> = s.state.open_slots.iter().collect();
         let both = OpenSlot {
             migrating_to: Some(node_group(2)),
-            importing: Some(node_group(2)),
+            importers: [node_group(2)].into(),
         };
         assert_eq!(open, [(&7, &both)]);
         assert_eq!(

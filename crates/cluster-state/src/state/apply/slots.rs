@@ -25,34 +25,19 @@ impl ClusterState {
 
     /// Changes the owner of slots, but leaves their keys where they are.
     ///
-    /// A slot that is being migrated has keys in two node groups. If one group becomes the owner, the other keeps its
-    /// keys and gets the IMPORTING state for the slot. `redis-cli --cluster fix` relies on this: it assigns the slot to
-    /// one group, and then moves the remaining keys to that group.
+    /// An open slot may have keys in several node groups, so its former owner becomes an importer. `redis-cli --cluster fix`
+    /// relies on this: it assigns the slot to one group, and then moves the remaining keys to that group.
     fn reassign_without_keys(&mut self, slots: &SlotSet, to: Option<NodeGroupId>) -> Vec<ClusterChange> {
-        let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
-        let keys_elsewhere: Vec<_> = marked
-            .filter_map(|(slot, mark)| {
-                // The owner also keeps its keys if the importer takes the slot before the owner has marked it.
-                let is_source = mark.migrating_to.is_some() || mark.importing == to;
-                let source = self
-                    .owner(*slot)
-                    .filter(|_| is_source)
-                    .map(|node_group| node_group.id);
-                let has_keys = [source, mark.importing].into_iter().flatten();
-                let importing = Some(has_keys.into_iter().find(|id| Some(*id) != to)?);
-                let migrating_to = None;
-                Some((
-                    *slot,
-                    OpenSlot {
-                        migrating_to,
-                        importing,
-                    },
-                ))
-            })
+        let open = self.open_slots.keys().filter(|slot| slots.contains(**slot));
+        let former_owners: Vec<_> = open
+            .filter_map(|slot| Some((*slot, self.owner(*slot)?.id)))
+            .filter(|(_, owner)| Some(*owner) != to)
             .collect();
         let mut changes = Vec::new();
         self.give(slots, to, &mut changes);
-        self.open_slots.extend(keys_elsewhere);
+        for (slot, owner) in former_owners {
+            self.open_slots.entry(slot).or_default().importers.insert(owner);
+        }
         if changes.is_empty() {
             changes.push(ClusterChange::Marks);
         }
@@ -89,15 +74,11 @@ impl ClusterState {
         }
         let node_group = self.primary_node_group(to)?.id;
         self.ensure_not_migrating(slots)?;
-        let other_importers: Vec<_> = slots
-            .iter()
-            .filter_map(|slot| Some((slot, self.open_slots.get(&slot)?.importing?)))
-            .filter(|(_, importer)| *importer != node_group)
-            .collect();
+        let was_open = slots.iter().any(|slot| self.open_slots.contains_key(&slot));
         let mut changes = Vec::new();
         self.give(slots, Some(node_group), &mut changes);
-        for (slot, importer) in other_importers {
-            changes.extend(self.mark(slot, |mark| mark.importing = Some(importer)));
+        if was_open && changes.is_empty() {
+            changes.push(ClusterChange::Marks);
         }
         Ok(changes)
     }
@@ -114,26 +95,34 @@ impl ClusterState {
         Ok(self.mark(slot, |mark| mark.migrating_to = to))
     }
 
-    pub(super) fn mark_importing(&mut self, slot: u16, importer: Option<NodeId>) -> Outcome {
+    pub(super) fn mark_importing(&mut self, slot: u16, importer: NodeId) -> Outcome {
         if slot >= SLOTS {
             return Err(Rejected::SlotUnassigned(slot));
         }
-        let importing = importer
-            .map(|node| self.primary_node_group(node).map(|node_group| node_group.id))
-            .transpose()?;
-        if importing.is_some() && self.owner(slot).map(|node_group| node_group.id) == importing {
+        let group = self.primary_node_group(importer)?.id;
+        if self.owner(slot).is_some_and(|owner| owner.id == group) {
             return Err(Rejected::SameNode);
         }
-        self.ensure_not_migrating(&SlotSet::from_iter([slot]))?;
-        if let Some(group) = importing {
-            self.note_reuse(group, &SlotSet::from_iter([slot]));
+        let slots = SlotSet::from_iter([slot]);
+        self.ensure_not_migrating(&slots)?;
+        self.note_reuse(group, &slots);
+        Ok(self.mark(slot, |mark| {
+            mark.importers.insert(group);
+        }))
+    }
+
+    pub(super) fn end_imports(&mut self, importer: NodeId, slots: &SlotSet) -> Outcome {
+        let group = self.primary_node_group(importer)?.id;
+        let ended = Vec::from_iter(self.imported_slots(group).filter(|slot| slots.contains(*slot)));
+        for slot in &ended {
+            self.mark(*slot, |mark| mark.importers.retain(|id| *id != group));
         }
-        Ok(self.mark(slot, |mark| mark.importing = importing))
+        Ok(Vec::from_iter(ended.first().map(|_| ClusterChange::Marks)))
     }
 
     fn mark(&mut self, slot: u16, change: impl FnOnce(&mut OpenSlot)) -> Vec<ClusterChange> {
-        let before = self.open_slots.get(&slot).copied().unwrap_or_default();
-        let mut after = before;
+        let before = self.open_slots.get(&slot).cloned().unwrap_or_default();
+        let mut after = before.clone();
         change(&mut after);
         if before == after {
             return Vec::new();
@@ -146,8 +135,8 @@ impl ClusterState {
         vec![ClusterChange::Marks]
     }
 
-    /// Makes `to` the owner of `slots`, and clears their MIGRATING and IMPORTING states. A slot is added to `changes`
-    /// only if it had a different owner before.
+    /// Makes `to` the owner of `slots`, and clears their MIGRATING marks. Only `to` stops importing them. A slot is added
+    /// to `changes` only if it had a different owner before.
     pub(super) fn give(
         &mut self,
         slots: &SlotSet,
@@ -165,7 +154,10 @@ impl ClusterState {
         let mut lost: BTreeMap<Option<NodeGroupId>, SlotSet> = BTreeMap::new();
         for slot in slots.iter() {
             let from = self.owner(slot).map(|node_group| node_group.id);
-            self.open_slots.remove(&slot);
+            self.mark(slot, |mark| {
+                mark.migrating_to = None;
+                mark.importers.retain(|id| Some(*id) != to);
+            });
             if from != to {
                 lost.entry(from).or_default().insert(slot);
                 self.owners[usize::from(slot)] = number;

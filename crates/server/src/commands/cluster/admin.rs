@@ -382,15 +382,18 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Vec<Clu
             incarnation: 0,
         }]);
     }
-    let imported = ask.view.state.imported_slots(node_group.id);
-    let mut entries =
-        Vec::from_iter(imported.map(|slot| ClusterEntry::MarkImporting { slot, importer: None }));
-    if !entries.is_empty() {
+    let mut entries = Vec::new();
+    let imported: SlotSet = ask.view.state.imported_slots(node_group.id).collect();
+    if !imported.is_empty() {
         tracing::warn!(
             "CLUSTER FORGET: node {} was importing {} slots. The keys that had already moved to it are gone",
             ask.view.state.name_of(node),
-            entries.len()
+            imported.len()
         );
+        entries.push(ClusterEntry::EndImports {
+            importer: node,
+            slots: imported,
+        });
     }
     let slots = ask.view.state.slots_of(node_group.id);
     if slots.is_empty() {
@@ -431,34 +434,22 @@ pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if ask.view.is_primary() && (has_slots || ask.has_keys()) {
         return Err(error(Rejected::HasSlots(me)));
     }
+    let imported: SlotSet = (mine.into_iter().filter(|_| ask.view.is_primary()))
+        .flat_map(|node_group| ask.view.state.imported_slots(node_group))
+        .collect();
+    let end_imports = (!imported.is_empty())
+        .then(|| slot_owner::end_imports(ask.cluster, imported).ok_or_else(|| error(Rejected::HasSlots(me))))
+        .transpose()?;
     let cluster = Arc::clone(ask.cluster);
     Ok(ok_after(Box::pin(async move {
-        end_empty_imports(&cluster).await?;
+        if let Some(ended) = end_imports {
+            ended.await?;
+        }
         let entry = ClusterEntry::SetReplica { node: me, primary };
         cluster.plane().propose(entry).await?;
         in_sync::notify_primary(&cluster, primary).await;
         Ok(())
     })))
-}
-
-/// Clears the importing marks of a primary without keys, so that it can become a replica. Fails if a key has arrived
-/// meanwhile. Its slot is then marked again.
-async fn end_empty_imports(cluster: &Cluster) -> Result<(), PlaneError> {
-    let view = cluster.view();
-    let own = view.my_node_group().filter(|_| view.is_primary());
-    let slots = Vec::from_iter(own.iter().flat_map(|group| view.state.imported_slots(group.id)));
-    if slots.is_empty() {
-        return Ok(());
-    }
-    for slot in slots {
-        let entry = ClusterEntry::MarkImporting { slot, importer: None };
-        cluster.plane().propose(entry).await?;
-    }
-    cluster.view_owner.applied().await;
-    match holdfast_cluster::slots::total(&cluster.engine.keyspace) {
-        0 => Ok(()),
-        _ => Err(PlaneError::Failed(Rejected::HasSlots(view.me).to_string())),
-    }
 }
 
 /// Turns a replica into a primary without slots or keys.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::plane::PlaneError;
-use holdfast_cluster::{react, slot_owner};
+use holdfast_cluster::{doubtful_keys, react, slot_owner};
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_engine::write_stop::{StopCause, WriteStop};
@@ -103,7 +103,7 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
         return Err(error(format_args!("I'm already the owner of hash slot {slot}")));
     }
     partner(ask, name)?;
-    let (cluster, importer) = (Arc::clone(ask.cluster), Some(ask.view.me));
+    let (cluster, importer) = (Arc::clone(ask.cluster), ask.view.me);
     Ok(ClusterReply::Later(Box::pin(async move {
         // If this node owned the slot in the past, it may still have old keys in it. `clear_lost` deletes them, but
         // only if the node has already noticed that it lost the slot. So apply the latest view first.
@@ -114,30 +114,34 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
 }
 
 fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> Outcome {
-    let Some(marks) = ask.view.state.open_slots.get(&slot).copied() else {
+    let Some(marks) = ask.view.state.open_slots.get(&slot) else {
         return Ok(ok(ask));
     };
-    let mut entries = Vec::new();
     if marks.migrating_to.is_some() && ask.owns(slot) {
-        entries.push(ClusterEntry::MarkMigrating { slot, to: None });
+        return Ok(propose(ask, vec![ClusterEntry::MarkMigrating { slot, to: None }]));
     }
     let mine = ask.view.my_node_group().map(|node_group| node_group.id);
-    if marks.importing.is_some() && marks.importing == mine {
-        // `redis-cli --cluster fix` sees only database 0. No client could reach the other keys after it closes the slot.
-        if let Some(db) = slot_owner::database_with_keys(ask.cluster, slot, 1) {
-            // That tool also sends this command before it gives a migrating slot to its target, which ends the import.
-            // Until then the mark must stay, because nothing else shows that this node has keys.
-            if marks.migrating_to == mine {
-                return Ok(ok(ask));
-            }
-            return Err(error(format_args!(
-                "Can't stop importing hashslot {slot} while I still hold keys for it in database {db}: SELECT it, and \
-                 MIGRATE them to the slot's owner."
-            )));
-        }
-        entries.push(ClusterEntry::MarkImporting { slot, importer: None });
+    if !mine.is_some_and(|id| marks.importers.contains(&id)) {
+        return Ok(ok(ask));
     }
-    Ok(propose(ask, entries))
+    if let Some(ended) = slot_owner::end_imports(ask.cluster, SlotSet::from_iter([slot])) {
+        return Ok(ok_after(ended));
+    }
+    // `redis-cli --cluster fix` sees only database 0, so it would report success although the slot stays open.
+    if let Some(db) = slot_owner::database_with_keys(ask.cluster, slot, 1)
+        && marks.migrating_to != mine
+    {
+        return Err(error(format_args!(
+            "Can't stop importing hashslot {slot} while I still hold keys for it in database {db}: SELECT it, and \
+             MIGRATE them to the slot's owner."
+        )));
+    }
+    // That tool also sends this command before it gives the slot to this node, and would stop at an error.
+    tracing::warn!(
+        "Slot {slot} stays in importing state, because this node has keys of it. {}",
+        doubtful_keys::ADVICE
+    );
+    Ok(ok(ask))
 }
 
 fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {

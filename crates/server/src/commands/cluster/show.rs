@@ -162,7 +162,7 @@ fn marks(ask: &ClusterCall<'_, '_>, me: &Node) -> Vec<String> {
         {
             marks.push(format!(" [{slot}->-{target}]"));
         }
-        if open.importing == Some(me.node_group)
+        if open.importers.contains(&me.node_group)
             && let Some(source) = owner.and_then(primary).or(Some(me.id))
         {
             marks.push(format!(" [{slot}-<-{source}]"));
