@@ -50,12 +50,22 @@ impl BalanceHistory {
     }
 }
 
-/// Returns the advice for a slot that is open, which blocks other changes.
-pub(crate) fn moved_by_another_tool(slot: u16) -> String {
-    format!("slot {slot} is being moved by another tool. Let it finish, or run redis-cli --cluster fix")
-}
-
 impl<'s> Situation<'s> {
+    /// Returns the advice for a slot that is open, which blocks other changes.
+    pub(crate) fn open_slot_advice(&self, slot: u16) -> String {
+        let targets = self.state.open_slots[&slot].targets();
+        let mut primaries = targets.map(|id| self.state.node_groups[&id].primary);
+        match primaries.find(|primary| self.facts.of(*primary).health <= Health::Down) {
+            Some(down) => format!(
+                "{} is down, and may have keys of slot {slot}. Start it, or give up those keys with CLUSTER FORGET",
+                self.state.name_of(down)
+            ),
+            None => format!(
+                "slot {slot} is being moved by another tool. Let it finish, or run redis-cli --cluster fix"
+            ),
+        }
+    }
+
     /// Chooses the next migration. It has at most `max_bytes`, unless a single slot is larger.
     pub(crate) fn move_slots(&self, max_bytes: u64) -> Choice {
         if !self.state.migrations.is_empty() || !self.facts.is_measured {
@@ -71,7 +81,7 @@ impl<'s> Situation<'s> {
             );
         }
         if let Some(slot) = self.state.open_slots.keys().next() {
-            return Err(moved_by_another_tool(*slot));
+            return Err(self.open_slot_advice(*slot));
         }
         // Start with the nodes that wait for their drain. Another shard may be kept once they have left.
         let can_wait =

@@ -5,7 +5,6 @@
 use holdfast_cluster_state::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Intent, Node};
 use holdfast_cluster_state::{MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 
-use crate::balance::moved_by_another_tool;
 use crate::situation::{Shard, Situation};
 use crate::{Facts, Health};
 
@@ -153,19 +152,13 @@ impl Situation<'_> {
     /// Explains why a node without slots cannot leave, if it is the target of a slot that moves key by key.
     fn unfinished_import(&self) -> Option<String> {
         let open = self.state.open_slots.iter();
-        let (slot, group) = open
+        let (slot, _) = open
             .flat_map(|(slot, marks)| marks.targets().map(|id| (*slot, &self.state.node_groups[&id])))
             .find(|(_, group)| {
                 !self.state.has_slots(group.id)
                     && group.members().any(|id| self.intent.departures.contains_key(&id))
             })?;
-        Some(match self.facts.of(group.primary).health {
-            health if health > Health::Down => moved_by_another_tool(slot),
-            _ => format!(
-                "{} is down, and may have keys of slot {slot}. Start it, or give up those keys with CLUSTER FORGET",
-                self.state.name_of(group.primary)
-            ),
-        })
+        Some(self.open_slot_advice(slot))
     }
 
     fn lacks_copies(&self, shard: &Shard<'_>) -> String {
