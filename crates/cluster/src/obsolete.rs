@@ -3,24 +3,38 @@
 //!
 //! Must not know: why the node was removed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_base_threads::{blocking, control};
 use holdfast_cluster_state::state::{Dropped, Observed, View};
 use holdfast_cluster_state::{NodeId, SLOTS};
+use parking_lot::Mutex;
 
 use crate::{Cluster, history};
 
 /// Interval between attempts to save the keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a node's failure is remembered. That only has to bridge the time until a new view is applied.
+const FAILURE_MEMORY: Duration = Duration::from_secs(5);
 
 /// Whether this node has such keys.
 #[derive(Debug, Default)]
 pub(crate) struct ObsoleteKeys {
     pub exist: AtomicBool,
     is_saving: AtomicBool,
+    /// When each node last counted as failed. The control plane forgets that as soon as this node leaves its cluster.
+    last_failed: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+/// Remembers which nodes have failed. Call this on each cron tick.
+pub(crate) fn note_failures(cluster: &Cluster) {
+    let (failed, now) = (cluster.plane().failed_nodes(), Instant::now());
+    let mut last_failed = cluster.obsolete.last_failed.lock();
+    last_failed.extend(failed.into_iter().map(|node| (node, now)));
+    last_failed.retain(|_, last| now - *last < FAILURE_MEMORY);
 }
 
 /// Has this node's keys saved before they are replaced, if it has left a node group that may need its copy.
@@ -36,7 +50,7 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
         || cluster.engine.is_loading()
         || has_left_cluster && before.state.intent.shape.is_some();
     let is_up = |node: NodeId| {
-        let was_dead = cluster.dead_owners.lock().contains_key(&node);
+        let was_dead = has_left_cluster && cluster.obsolete.last_failed.lock().contains_key(&node);
         !was_down && !was_dead && cluster.is_up(before, node)
     };
     let observed = Observed {

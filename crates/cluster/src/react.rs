@@ -324,6 +324,7 @@ pub fn request_shard_unsubscribe(client: &Client) {
 /// Called on every cron tick, possibly while a view is being applied.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
+    obsolete::note_failures(cluster);
     crate::events::observe(cluster);
     fail_waiters_if_down(cluster);
     if cluster.routing.has_deferred_waiters.swap(false, Ordering::AcqRel) {

@@ -1,7 +1,7 @@
 //! Tests that a node which has got keys of a slot by MIGRATE stays its importer, and so in the cluster, until they have moved on.
 
 use anyhow::{Result, ensure};
-use holdfast_tests::cluster::{Cluster, Node, run_redis_cli, tags};
+use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, run_redis_cli, tags};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
@@ -12,10 +12,16 @@ const STABLE: &str = "CLUSTER SETSLOT 0 STABLE";
 
 /// Starts three voting primaries. The source owns all slots, and the importer has got the key `first` of slot 0.
 fn start(directives: &[(&str, &str)]) -> Result<Cluster> {
-    let nodes = Cluster::one_owner(3, &[&[("cluster-failover-time", "3000")], directives].concat())?;
+    let directives = [&[("cluster-failover-time", "3000")], directives].concat();
+    let nodes = Cluster::start(Setup {
+        standalone: true,
+        ..Setup::nodes(3, Formation::Met, &directives)
+    })?;
     for node in nodes.iter() {
         wait_for_info(node, "cluster_raft_voters:3")?;
     }
+    nodes[SOURCE].ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+    nodes.wait_until_ok()?;
     for name in ["first", "second", "third", "fourth"] {
         nodes[SOURCE].ok(&format!("SET {} {name}", key(name)))?;
     }
@@ -119,21 +125,35 @@ fn an_import_outlasts_its_source() -> Result<()> {
 
 #[test]
 fn the_last_copy_of_imported_keys_is_saved_when_its_replica_leaves() -> Result<()> {
-    let mut nodes = start(&[("cluster-replica-no-failover", "yes")])?;
-    nodes.replicate_and_wait(OTHER, IMPORTER)?;
     let wait_for_keys = |node: &Node, keys| {
         wait_until("the node has its keys", || {
             Ok(node.call(&["DBSIZE"])? == Reply::Integer(keys))
         })
     };
-    wait_for_keys(&nodes[OTHER], 1)?;
-    kill_and_wait(&mut nodes, IMPORTER, OTHER)?;
-    wait_until("the replica leaves", || {
-        Ok(nodes[OTHER].call(&["CLUSTER", "REPLICATE", "NO", "ONE"])? == Reply::ok())
-    })?;
-    wait_for_keys(&nodes[OTHER], 0)?;
-    let saved = nodes.data_dir(OTHER).join("dump.rdb.lost-writes");
-    ensure!(saved.exists(), "the last copy was deleted");
+    for leave in ["CLUSTER REPLICATE NO ONE", "CLUSTER RESET"] {
+        let mut nodes = start(&[("cluster-replica-no-failover", "yes")])?;
+        nodes.replicate_and_wait(OTHER, IMPORTER)?;
+        wait_for_keys(&nodes[OTHER], 1)?;
+        kill_and_wait(&mut nodes, IMPORTER, OTHER)?;
+        wait_until("the replica leaves", || {
+            Ok(nodes[OTHER].connect()?.command(leave)? == Reply::ok())
+        })?;
+        wait_for_keys(&nodes[OTHER], 0)?;
+        let saved = nodes.data_dir(OTHER).join("dump.rdb.lost-writes");
+        ensure!(saved.exists(), "{leave} has deleted the last copy");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_flush_of_the_cluster_reaches_an_importer() -> Result<()> {
+    let nodes = start(&[])?;
+    nodes[SOURCE].ok(STABLE)?;
+    assert_eq!(
+        nodes.connect_standalone(SOURCE)?.command("FLUSHALL")?,
+        Reply::ok()
+    );
+    assert_eq!(nodes[IMPORTER].call(&["DBSIZE"])?, Reply::Integer(0));
     Ok(())
 }
 

@@ -86,7 +86,7 @@ impl View {
         self.state.node_group_of(self.me)
     }
 
-    /// Returns the node groups that own slots, or to which keys are migrating one by one.
+    /// Returns the node groups that own slots, or are a target of a slot that moves key by key.
     pub fn groups_with_keys(&self) -> &[NodeGroupId] {
         &self.slot_owners().groups
     }
@@ -103,7 +103,7 @@ impl View {
             let state = &self.state;
             let mut first_slots = state.first_slots();
             for (slot, marks) in &state.open_slots {
-                if let Some(target) = marks.migrating_to {
+                for target in marks.targets() {
                     first_slots.entry(target).or_insert(*slot);
                 }
             }
