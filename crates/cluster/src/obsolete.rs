@@ -46,9 +46,10 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
         return;
     }
     // A node that was down knows nothing about the other copies. With a shape, a live replica leaves its group first.
+    // Nor does one that has left without a link to its primary, whose failure may be newer than the last cron tick.
     let was_down = before.is_primary()
         || cluster.engine.is_loading()
-        || has_left_cluster && before.state.intent.shape.is_some();
+        || has_left_cluster && (before.state.intent.shape.is_some() || !cluster.replication.follower.is_up());
     let is_up = |node: NodeId| {
         let was_dead = has_left_cluster && cluster.obsolete.last_failed.lock().contains_key(&node);
         !was_down && !was_dead && cluster.is_up(before, node)
