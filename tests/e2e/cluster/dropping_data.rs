@@ -9,7 +9,7 @@ use holdfast_tests::wait::{wait_for, wait_until};
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 
-fn wait_for_info(node: &Node, text: &str) -> Result<()> {
+pub(super) fn wait_for_info(node: &Node, text: &str) -> Result<()> {
     wait_until(text, || Ok(node.text(&["CLUSTER", "INFO"])?.contains(text)))
 }
 

@@ -5,6 +5,8 @@ use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, run_redis_cli, ta
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
+use super::dropping_data::wait_for_info;
+
 const SOURCE: usize = 0;
 const IMPORTER: usize = 1;
 const OTHER: usize = 2;
@@ -42,10 +44,6 @@ fn move_key(nodes: &Cluster, name: &str, to: usize) -> Result<()> {
     nodes[SOURCE].ok(&format!("CLUSTER SETSLOT 0 MIGRATING {}", nodes.id(to)))?;
     let port = nodes.address(to).port();
     nodes[SOURCE].ok(&format!("MIGRATE 127.0.0.1 {port} {} 0 60000", key(name)))
-}
-
-fn wait_for_info(node: &Node, text: &str) -> Result<()> {
-    wait_until(text, || Ok(node.text(&["CLUSTER", "INFO"])?.contains(text)))
 }
 
 fn kill_and_wait(nodes: &mut Cluster, node: usize, witness: usize) -> Result<()> {
