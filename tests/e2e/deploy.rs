@@ -92,6 +92,17 @@ fn a_release_has_checksums_and_names_its_origin_needs_helm() -> Result<()> {
     ] {
         assert!(checked.contains(file), "{file}: {checked}");
     }
+    // The server's messages and holdfast.conf refer to these pages by their paths.
+    let pages = run(Command::new("git")
+        .current_dir(repository())
+        .args(["ls-files", "docs"]))?;
+    for list in ["tar -tf *-linux-*.tar.gz", "dpkg-deb --contents holdfast_*.deb"] {
+        let contents = run(Command::new("sh")
+            .current_dir(directory.path())
+            .args(["-c", list]))?;
+        let missing = pages.lines().find(|page| !contents.contains(page));
+        assert_eq!(missing, None, "{list}");
+    }
     assert!(release().is_err_and(|error| error.to_string().contains("is not empty")));
     Ok(())
 }
