@@ -31,6 +31,9 @@ x-common: &common
 
 x-secrets: &secrets ${SECRETS_DIR:-./secrets}:/secrets:ro
 
+# For containers that keep no data. The image would give them an anonymous volume, which each `down` leaves behind.
+x-no-volume: &no-volume /data
+
 x-environment: &environment
   HOLDFAST_TLS: ${HOLDFAST_TLS:-off}
   # The container's own copy of secrets/password. It is empty if there is no password.
@@ -53,6 +56,7 @@ x-check: &check
     CHECK_TIMEOUT_S: ${CHECK_TIMEOUT_S:-60}
     FLAGS_TO_CHECK: ${HOLDFAST_EXTRA_FLAGS:-}
   volumes: [*secrets]
+  tmpfs: *no-volume
   healthcheck: { disable: true }
 
 # The one address of a profile. It only picks a node; any node can serve any request.
@@ -60,6 +64,7 @@ x-proxy: &proxy
   <<: *common
   user: redis
   entrypoint: [compose-proxy]
+  tmpfs: *no-volume
   healthcheck:
     test: compose-proxy --health
 
@@ -294,6 +299,7 @@ services:
   sentinel-client:
     <<: *member
     command: sentinel-client
+    tmpfs: *no-volume
     healthcheck:
       test: redis-cli -p ${SENTINEL_1_PORT:-26380} sentinel ckquorum mymaster | grep ^OK
 

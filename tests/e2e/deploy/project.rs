@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::docker::{Container, Images, docker, run};
 use holdfast_tests::page;
@@ -38,7 +38,19 @@ impl Project {
         run(Command::new("sh").args(["-c", &select]).current_dir(files.path()))?;
         let project = Self { name, files, ports };
         project.up()?;
+        project.ensure_named_volumes()?;
         Ok(project)
+    }
+
+    /// Fails if a container has an anonymous volume, which each `down` would leave behind.
+    fn ensure_named_volumes(&self) -> Result<()> {
+        let containers = self.compose(&["ps", "-aq"])?;
+        let mut inspect = vec!["inspect", "--format", "{{range .Mounts}}{{.Name}} {{end}}"];
+        inspect.extend(containers.lines());
+        for volume in docker(&inspect)?.split_whitespace() {
+            ensure!(volume.starts_with(&self.name), "the volume {volume} is anonymous");
+        }
+        Ok(())
     }
 
     pub fn up(&self) -> Result<()> {
