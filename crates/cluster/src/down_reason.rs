@@ -23,6 +23,11 @@ impl Cluster {
             let status = lacks_rights.then(|| self.plane().group())?;
             return status.fault.filter(|_| status.is_log_failing);
         }
+        if self.is_flush_pending() && !self.routing.is_up(config, view) {
+            return Some(
+                "this node must first save and flush the keys of its former shard. See its log".to_owned(),
+            );
+        }
         if !self.routing.is_up(config, view) {
             return Some(
                 self.plane()

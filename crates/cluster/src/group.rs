@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -51,6 +52,7 @@ pub struct RaftControlPlane {
     started: Instant,
     /// The nodes that the leader considers dead, and when this node learned of that.
     failed_since: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+    is_flush_pending: AtomicBool,
 }
 
 impl RaftControlPlane {
@@ -132,6 +134,7 @@ impl RaftControlPlane {
             feature_level,
             started: Instant::now(),
             failed_since,
+            is_flush_pending: AtomicBool::new(false),
         })
     }
 
@@ -290,7 +293,12 @@ impl ControlPlane for RaftControlPlane {
     }
 
     fn is_lease_valid(&self) -> bool {
-        self.handle.is_lease_valid()
+        let may_have_keys = || {
+            let view = self.view().get();
+            view.my_node_group()
+                .is_some_and(|group| view.state.may_have_keys(group.id))
+        };
+        self.handle.is_lease_valid() && !(self.is_flush_pending() && may_have_keys())
     }
 
     fn has_slot_lease(&self) -> bool {
@@ -453,6 +461,14 @@ impl ClusterControl for RaftControlPlane {
     fn report(&self, report: DataPlaneReport, profile: FailoverProfile) {
         self.handle.set_profile(profile);
         self.handle.report(report);
+    }
+
+    fn set_flush_pending(&self, is_pending: bool) {
+        self.is_flush_pending.store(is_pending, Ordering::Release);
+    }
+
+    fn is_flush_pending(&self) -> bool {
+        self.is_flush_pending.load(Ordering::Acquire)
     }
 
     fn set_stalled(&self, is_stalled: bool) {

@@ -14,15 +14,13 @@ use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
 
-use crate::Cluster;
+use crate::{Cluster, obsolete};
 
 /// What this node knows about the origin of its data.
 #[derive(Debug, Default)]
 pub(crate) struct DataOrigin {
     /// True if the files had any keys at startup.
     pub has_loaded_keys: AtomicBool,
-    /// True if this replica has the data of another node group, which may lack it.
-    pub is_of_former_group: AtomicBool,
     /// The last known position, once this node has served or replicated its node group's data.
     in_memory: Mutex<Option<DataPosition>>,
     /// True once this replica has reached the offset at which its primary's history began.
@@ -180,11 +178,9 @@ fn position((id, offset): (ReplId, u64)) -> DataPosition {
 /// # Errors
 /// Returns a message for the log if the data must not be replaced yet.
 pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<(), String> {
-    let is_of_former_group = &cluster.origin.is_of_former_group;
-    if is_of_former_group.load(Ordering::Acquire) && !cluster.engine.keyspace.is_empty() {
-        set_aside_before_sync(cluster, "This node has left a shard that may lack its keys")?;
+    if obsolete::set_aside(cluster).map_err(explain_postponed_sync)? {
+        return Ok(());
     }
-    is_of_former_group.store(false, Ordering::Release);
     let (view, (source, position)) = (cluster.view(), data(cluster));
     let Some(lineage) = view.my_node_group().map(|group| &group.lineage) else {
         return Ok(());
@@ -202,21 +198,20 @@ pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<()
     if !(lineage.has_lost_writes(position) || is_unknown) || *saved == Some(position) {
         return Ok(());
     }
-    set_aside_before_sync(
+    set_aside(
         cluster,
         "This node may have acknowledged writes that its primary lacks",
-    )?;
+    )
+    .map_err(explain_postponed_sync)?;
     *saved = Some(position);
     Ok(())
 }
 
-fn set_aside_before_sync(cluster: &Cluster, reason: &str) -> Result<(), String> {
-    set_aside(cluster, reason).map_err(|error| {
-        format!(
-            "this node may have the only copy of acknowledged writes, and {error}. Repair the disk, or send CLUSTER \
-             RESET and FLUSHALL to discard the data"
-        )
-    })
+fn explain_postponed_sync(save_error: String) -> String {
+    format!(
+        "this node may have the only copy of acknowledged writes, and {save_error}. Repair the disk, or send CLUSTER \
+         RESET and FLUSHALL to discard the data"
+    )
 }
 
 /// Saves all data of this node to the file for writes that the cluster may have lost, and logs how to get them back.

@@ -127,8 +127,6 @@ pub struct Cluster {
     stall: Mutex<stall::StallDetector>,
     /// Manual failover state.
     pub manual_failover: Arc<ManualFailover>,
-    /// True if the data must be flushed because this node was a replica and has left its cluster.
-    to_empty: AtomicBool,
     /// True while a Raft proposal for forming the cluster is in flight. The proposal contains the initial slot layout,
     /// a swap of replicas, or the role that this node had in Redis Cluster.
     forming: AtomicBool,
@@ -224,7 +222,6 @@ impl Cluster {
             origin: history::DataOrigin::default(),
             stall: Mutex::default(),
             manual_failover,
-            to_empty: AtomicBool::new(false),
             forming: AtomicBool::new(false),
             obsolete: obsolete::ObsoleteKeys::default(),
             seed_lookup: seeds::SeedLookup::default(),
@@ -239,7 +236,7 @@ impl Cluster {
 
     /// Returns `true` if this node is about to flush data that it no longer owns.
     pub fn is_flush_pending(&self) -> bool {
-        self.to_empty.load(Ordering::Acquire)
+        self.plane.is_flush_pending()
     }
 
     /// Returns `true` if all keys of this node are about to be set aside or flushed.

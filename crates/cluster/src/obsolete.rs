@@ -1,6 +1,8 @@
 //! The keys of a node that has left its node group, while that group may lack them. They are outdated, so the node must
 //! never claim their slots. It saves them to a file and deletes them, which makes it usable as a spare.
 //!
+//! A flush, a full sync and an import all wait until [`set_aside`] has succeeded.
+//!
 //! Must not know: why the node was removed.
 
 use std::collections::BTreeMap;
@@ -11,6 +13,7 @@ use std::time::{Duration, Instant};
 use holdfast_base_threads::{blocking, control};
 use holdfast_cluster_state::state::{Dropped, Observed, View};
 use holdfast_cluster_state::{NodeId, SLOTS};
+use holdfast_storage::keyspace::StripeSet;
 use parking_lot::Mutex;
 
 use crate::{Cluster, history};
@@ -23,8 +26,12 @@ const FAILURE_MEMORY: Duration = Duration::from_secs(5);
 /// Whether this node has such keys.
 #[derive(Debug, Default)]
 pub(crate) struct ObsoleteKeys {
+    /// Set when the node leaves. Only [`set_aside`] clears it, whatever role or slots the node gets meanwhile.
     pub exist: AtomicBool,
-    is_saving: AtomicBool,
+    /// Held while the keys are saved.
+    saving: Mutex<()>,
+    /// True while a task saves the keys, or waits after a failed attempt.
+    has_task: AtomicBool,
     /// When each node last counted as failed. The control plane forgets that as soon as this node leaves its cluster.
     last_failed: Mutex<BTreeMap<NodeId, Instant>>,
 }
@@ -64,72 +71,91 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
         has_data: &is_up,
         needed_bytes: cluster.used_bytes(),
     };
-    // After an earlier move without a sync, the keys are not those of the group that this node leaves now.
-    let is_of_former_group = &cluster.origin.is_of_former_group;
     let is_copied = before
         .state
         .check_drop(Dropped::Copy(before.me), observed)
         .is_ok();
-    if is_copied && !is_cut_off && !is_of_former_group.load(Ordering::Acquire) {
+    if is_copied && !is_cut_off {
         return;
     }
     if before.is_primary() {
         mark(cluster, view);
-    } else if view.is_primary() {
+    } else if view.is_primary() || has_left_group {
         cluster.obsolete.exist.store(true, Ordering::Release);
-        is_of_former_group.store(false, Ordering::Release);
-    } else if has_left_group {
-        is_of_former_group.store(true, Ordering::Release);
     }
 }
 
-/// Marks this node's keys as obsolete, and returns `true`, if it was once removed and has no use for keys now.
+/// Marks this node's data as obsolete, and returns `true`, if it was once removed and has no use for keys now.
 pub(crate) fn mark(cluster: &Cluster, view: &View) -> bool {
-    let is_obsolete = cluster.plane().group().was_removed && is_unused(view);
+    let engine = &cluster.engine;
+    let may_have_data =
+        engine.is_loading() || !engine.keyspace.is_empty() || engine.transactions.open_record_count() > 0;
+    let is_obsolete = may_have_data && cluster.plane().group().was_removed && is_unused(view);
     cluster.obsolete.exist.fetch_or(is_obsolete, Ordering::AcqRel);
     is_obsolete
 }
 
-/// Starts to discard obsolete keys when that is safe. Returns `true` while nothing else may delete them.
+/// Starts to discard a primary's obsolete keys when that is safe. Returns `true` while nothing else may delete them.
 pub(crate) fn reconcile(cluster: &Arc<Cluster>) -> bool {
     let keys = &cluster.obsolete;
-    if !keys.exist.load(Ordering::Acquire) {
+    if !keys.exist.load(Ordering::Acquire) || cluster.engine.role.is_replica() {
         return false;
+    }
+    if cluster.engine.is_loading() {
+        return true;
     }
     // The lease proves that the view, which is read after it, is not older than the keys.
     let (has_lease, view) = (cluster.plane().is_lease_valid(), cluster.view());
-    if !is_unused(&view) {
-        keys.exist.store(false, Ordering::Release);
-        return false;
+    let is_replaced = has_lease && view.state.assigned() == usize::from(SLOTS) && is_unused(&view);
+    if is_replaced && !cluster.is_flush_pending() {
+        request_flush(cluster);
     }
-    let is_due = cluster.is_flush_pending() || has_lease && view.state.assigned() == usize::from(SLOTS);
-    if is_due && !cluster.engine.is_loading() && !keys.is_saving.swap(true, Ordering::AcqRel) {
+    // A node that was put to use before a flush was due keeps its keys, but an import may delete some.
+    let is_due = cluster.is_flush_pending() || has_lease && !is_unused(&view);
+    if is_due && !keys.has_task.swap(true, Ordering::AcqRel) {
         let (cluster, own) = (Arc::clone(cluster), Arc::clone(cluster));
         control::spawn(async move {
-            if !blocking(move || discard(&own)).await.unwrap_or(false) {
+            let saved = blocking(move || set_aside(&own)).await;
+            if let Ok(Err(error)) = &saved {
+                tracing::warn!(
+                    "This node keeps its outdated keys, because {error}. Repair the disk, or send FLUSHALL to discard them"
+                );
+            }
+            if !matches!(saved, Ok(Ok(_))) {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            cluster.obsolete.is_saving.store(false, Ordering::Release);
+            cluster.obsolete.has_task.store(false, Ordering::Release);
         });
     }
     true
 }
 
-/// Returns `false` if the keys could not be saved. They may include writes that a lossy failover has dropped.
-fn discard(cluster: &Cluster) -> bool {
-    if !cluster.engine.keyspace.is_empty()
-        && let Err(error) = history::set_aside(cluster, "This node has left a shard that may lack its keys")
-    {
-        tracing::warn!(
-            "This node keeps its outdated keys, because {error}. Repair the disk, or send FLUSHALL to discard them"
-        );
-        return false;
+/// Requests a flush, unless this node has just been put to use and may have accepted writes.
+fn request_flush(cluster: &Cluster) {
+    // The view thread cancels a flush while it has these locks, so the request cannot outlive a change of role.
+    let _all = cluster.engine.keyspace.lock(&StripeSet::All);
+    // Stop serving before the view is read, so that no write is admitted in between.
+    cluster.plane().set_flush_pending(true);
+    cluster.plane().set_flush_pending(is_unused(&cluster.view()));
+}
+
+/// Saves the obsolete keys, and returns `true` if there were any. They may include writes that a lossy failover has dropped.
+/// Blocks.
+///
+/// # Errors
+/// Returns a clause for the log. The keys must then be kept.
+pub(crate) fn set_aside(cluster: &Cluster) -> Result<bool, String> {
+    let keys = &cluster.obsolete;
+    let _saving = keys.saving.lock();
+    if !keys.exist.load(Ordering::Acquire) {
+        return Ok(false);
     }
-    cluster
-        .to_empty
-        .fetch_or(is_unused(&cluster.view()), Ordering::AcqRel);
-    cluster.obsolete.exist.store(false, Ordering::Release);
-    true
+    let has_keys = !cluster.engine.keyspace.is_empty();
+    if has_keys {
+        history::set_aside(cluster, "This node has left a shard that may lack its keys")?;
+    }
+    keys.exist.store(false, Ordering::Release);
+    Ok(has_keys)
 }
 
 fn is_unused(view: &View) -> bool {

@@ -164,6 +164,13 @@ pub trait ClusterControl: ControlPlane {
     /// Call this repeatedly.
     fn set_stalled(&self, is_stalled: bool);
 
+    /// Records whether this node is about to flush the data of a node group that it has left. If it gets slots meanwhile, its
+    /// lease does not count as valid, because its keys are outdated and the flush would delete new writes.
+    fn set_flush_pending(&self, is_pending: bool);
+
+    /// Returns the value of [`Self::set_flush_pending`].
+    fn is_flush_pending(&self) -> bool;
+
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. One call is not enough: the
     /// caller must repeat the request for as long as it wants the failover. `is_indexing` is true while this node is
     /// rebuilding search indexes.

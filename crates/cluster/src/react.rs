@@ -97,11 +97,11 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     }
     invalidate_leaving_keys(&cluster.engine, view, &lost);
     drop_moved_subscriptions(cluster, view);
-    update_role(cluster, before, view);
-    // Request the flush only after the role has changed, because cron cancels it on a replica.
+    // Request the flush before the role changes, so that no write is accepted in between.
     if before.is_some_and(|before| has_left_as_replica(before, view)) {
-        cluster.to_empty.store(true, Ordering::Release);
+        cluster.plane().set_flush_pending(true);
     }
+    update_role(cluster, before, view);
     redirect_waiters(cluster);
     cluster.engine.waits.wake_all();
     in_sync::watch::refresh(cluster);
@@ -229,6 +229,8 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
             {
                 cluster.replication.follower.mark_data_incomplete(&mut all);
             }
+            // A full sync replaces the data now. A flush that stayed pending would delete the new data after a promotion.
+            cluster.plane().set_flush_pending(false);
             in_sync::watch::end(cluster);
             // Redirect blocked clients between these two steps. The first closes connections that have unsent replies,
             // and the second closes connections that are still blocked.
@@ -337,7 +339,7 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     if obsolete::reconcile(cluster) {
         return;
     }
-    if cluster.to_empty.load(Ordering::Acquire) {
+    if cluster.is_flush_pending() {
         empty(cluster, w);
     }
     if cluster.has_strays.load(Ordering::Acquire) {
@@ -409,7 +411,7 @@ fn fail_waiters_if_down(cluster: &Cluster) {
     }
 }
 
-/// Runs FLUSHALL on a replica that has left its node group. The keys belong to that group, and this node cannot join a
+/// Runs FLUSHALL on a node that has left its node group. The keys belong to that group, and this node cannot join a
 /// cluster again while it has them.
 fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let Some(entry) = Registry::get().find(b"flushall") else {
@@ -420,13 +422,14 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
         return;
     };
     let mut all = cluster.engine.keyspace.lock(&StripeSet::All);
-    if cluster.engine.role.is_replica() {
-        // Cancel the pending flush, because this node is a replica again and gets its data from a new primary. If the
-        // flush stayed pending, it would delete that data when this node is next promoted.
-        cluster.to_empty.store(false, Ordering::Release);
-        cluster.engine.waits.wake(WaitReason::Cluster);
+    let is_saved = !cluster.obsolete.exist.load(Ordering::Acquire);
+    if !cluster.is_flush_pending() || cluster.engine.role.is_replica() || !is_saved {
         return;
     }
+    // Another copy of the former group could otherwise resume from this log, and replay the flush. A full sync lets it save
+    // its keys first.
+    cluster.replication.change_id();
+    cluster.replication.disconnect_replicas();
     let caller = Caller {
         db: 0,
         may_block: false,
@@ -438,7 +441,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     execute::run_locked(w, &caller, entry, handler, Args::new(&frame), &mut all);
     w.reply.truncate_to(mark);
     let _nothing_to_parse = cluster.engine.transactions.load(&[]);
-    cluster.to_empty.store(false, Ordering::Release);
+    cluster.plane().set_flush_pending(false);
     cluster.engine.waits.wake(WaitReason::Cluster);
     drop(all);
     execute::react(w);

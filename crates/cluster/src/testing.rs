@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use holdfast_cluster_state::election::DataPlaneReport;
 use holdfast_cluster_state::state::{
@@ -36,6 +36,7 @@ pub struct InMemoryControlPlane {
     /// Lets tests simulate a stale view. If the value is n, the next n checks report that this node has not yet applied
     /// all committed entries.
     pub behind: Arc<AtomicU64>,
+    is_flush_pending: AtomicBool,
 }
 
 /// The control planes of several servers in one process. Each sees an entry as soon as any of them has proposed it.
@@ -83,6 +84,7 @@ impl InMemoryControlPlane {
         Self {
             view: ViewCell::new(View::new(me, Arc::new(state), SlotSet::new())),
             group: InMemoryGroup::default(),
+            is_flush_pending: AtomicBool::new(false),
             lease,
             behind: Arc::default(),
         }
@@ -238,6 +240,14 @@ impl ClusterControl for InMemoryControlPlane {
     }
 
     fn report(&self, _: DataPlaneReport, _: FailoverProfile) {}
+
+    fn set_flush_pending(&self, is_pending: bool) {
+        self.is_flush_pending.store(is_pending, Ordering::SeqCst);
+    }
+
+    fn is_flush_pending(&self) -> bool {
+        self.is_flush_pending.load(Ordering::SeqCst)
+    }
 
     fn set_stalled(&self, _: bool) {}
 

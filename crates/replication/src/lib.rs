@@ -429,7 +429,7 @@ impl Replication {
         self.engine.log.start_mirroring(db);
     }
 
-    /// Generates a new replication id (DEBUG CHANGE-REPL-ID). Replicas that have the old id then need a full sync.
+    /// Generates a new replication id, and forgets the earlier ones. Replicas that have one of those then need a full sync.
     pub fn change_id(&self) {
         let mut history = self.persistence.history.lock();
         history.ids.replaced(new_id());

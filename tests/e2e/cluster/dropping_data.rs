@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
 use holdfast_tests::cluster::{Cluster, Node, run_redis_cli, slot_of};
 use holdfast_tests::reply::Reply;
+use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::{wait_for, wait_until};
 
 const SOURCE: usize = 0;
@@ -15,6 +16,15 @@ pub(super) fn wait_for_info(node: &Node, text: &str) -> Result<()> {
 
 fn set(nodes: &Cluster, key: &str, value: &str) -> Result<()> {
     nodes.client().run(&["SET", key, value]).map(drop)
+}
+
+/// Takes a slot from a dead primary. The nodes may be electing a leader.
+fn take_slot(node: &Node, slot: u16) -> Result<()> {
+    ["DELSLOTS", "ADDSLOTS"].into_iter().try_for_each(|change| {
+        wait_until(change, || {
+            Ok(node.ok(&format!("CLUSTER {change} {slot}")).is_ok())
+        })
+    })
 }
 
 /// Writes 6 MB to the source, and leaves `node` room for half of that.
@@ -160,11 +170,7 @@ fn an_import_that_never_began_deletes_no_keys() -> Result<()> {
     set(&nodes, "k", "v")?;
     let slot = slot_of(b"k");
     nodes.kill(SOURCE);
-    for change in ["DELSLOTS", "ADDSLOTS"] {
-        wait_until(change, || {
-            Ok(nodes[TARGET].ok(&format!("CLUSTER {change} {slot}")).is_ok())
-        })?;
-    }
+    take_slot(&nodes[TARGET], slot)?;
     let migrate = format!(
         "CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}",
         nodes.id(SOURCE)
@@ -216,12 +222,6 @@ fn a_replica_that_leaves_saves_its_data_only_if_its_primary_is_down() -> Result<
 fn a_replica_that_leaves_before_its_primary_counts_as_failed_saves_its_data() -> Result<()> {
     // The first node leads. An election would last until the primary counts as failed.
     let (other, primary, replica) = (0, 1, 2);
-    let follow = |nodes: &Cluster, id: &str| {
-        let command = format!("CLUSTER REPLICATE {id}");
-        wait_until(&command, || {
-            Ok(nodes[replica].connect()?.command(&command)? == Reply::ok())
-        })
-    };
     let ways = [
         "leaves",
         "moves",
@@ -254,14 +254,14 @@ fn a_replica_that_leaves_before_its_primary_counts_as_failed_saves_its_data() ->
                 .contains("master_link_status:down"))
         })?;
         if way.contains("moves") {
-            follow(&nodes, nodes.id(other))?;
+            replicate(&nodes[replica], nodes.id(other))?;
         }
         if way.contains("restarts") {
             nodes.terminate(replica)?;
             nodes.restart_node(replica)?;
         }
         if way.contains("leaves") {
-            follow(&nodes, "NO ONE")?;
+            replicate(&nodes[replica], "NO ONE")?;
         }
         if way.contains("drained") {
             nodes[other].text(&["CLUSTER", "DRAIN", nodes.id(replica)])?;
@@ -278,6 +278,150 @@ fn a_replica_that_leaves_before_its_primary_counts_as_failed_saves_its_data() ->
         let saved = nodes.data_dir(replica).join("dump.rdb.lost-writes");
         ensure!(saved.exists(), "a replica that {way} has deleted the last copy");
     }
+    Ok(())
+}
+
+/// Sends CLUSTER REPLICATE until it succeeds, because the nodes may be electing a leader.
+fn replicate(node: &Node, primary: &str) -> Result<()> {
+    let command = format!("CLUSTER REPLICATE {primary}");
+    wait_until(&command, || Ok(node.connect()?.command(&command)? == Reply::ok()))
+}
+
+/// Returns the number of keys in the node's `dump.rdb.lost-writes`, which must exist.
+fn saved_keys(nodes: &Cluster, node: usize) -> Result<Reply> {
+    let (file, directory) = (
+        nodes.data_dir(node).join("dump.rdb.lost-writes"),
+        tempfile::tempdir()?,
+    );
+    std::fs::copy(file, directory.path().join("dump.rdb")).context("the last copy was not saved")?;
+    let options = Options::new().directive("dir", &directory.path().to_string_lossy());
+    Server::start(Role::Subject, &options)?
+        .connect()?
+        .command("DBSIZE")
+}
+
+#[test]
+fn the_last_copy_is_saved_if_it_follows_a_former_replica_of_its_shard() -> Result<()> {
+    let (first, last) = (1, 2);
+    let directives = [
+        ("cluster-replica-no-failover", "yes"),
+        // A PING would take the last replica past the offset at which the first one left.
+        ("repl-ping-replica-period", "3600"),
+    ];
+    let mut nodes = Cluster::one_owner(3, &directives)?;
+    set(&nodes, "k", "v")?;
+    for replica in [first, last] {
+        wait_for_info(&nodes[replica], "cluster_raft_voters:3")?;
+        nodes.replicate_and_wait(replica, SOURCE)?;
+    }
+    set(&nodes, "k", "w")?;
+    wait_until("both replicas have the whole log", || {
+        let offset = |node: &Node| number(&mut node.connect()?, "replication", "master_repl_offset");
+        let offsets = nodes.iter().map(offset).collect::<Result<Vec<_>>>()?;
+        Ok(offsets.iter().all(|offset| *offset == offsets[SOURCE]))
+    })?;
+    // The log of the first replica now continues the shard's history with a FLUSHALL.
+    replicate(&nodes[first], "NO ONE")?;
+    nodes.kill(SOURCE);
+    wait_for_info(&nodes[last], "cluster_slots_fail:16384")?;
+    replicate(&nodes[last], nodes.id(first))?;
+    nodes.wait_until_empty(last)?;
+    assert_eq!(saved_keys(&nodes, last)?, Reply::Integer(1));
+    Ok(())
+}
+
+/// The nodes of [`with_a_delayed_save`].
+const LEAVER: usize = 1;
+const OTHER: usize = 2;
+const OLD_KEYS: i64 = 1000;
+
+/// Lets the last copy of [`OLD_KEYS`] keys leave its shard, and runs `action` while it waits to save them. The slot of the key
+/// `new` has no owner.
+fn with_a_delayed_save(action: impl FnOnce(&Cluster) -> Result<()>) -> Result<Cluster> {
+    let directives = [
+        ("cluster-replica-no-failover", "yes"),
+        ("cluster-require-full-coverage", "no"),
+        // A command waits this long for the flush.
+        ("cluster-node-timeout", "180000"),
+    ];
+    let mut nodes = Cluster::one_owner(3, &directives)?;
+    nodes[SOURCE].ok(&format!("CLUSTER DELSLOTS {}", slot_of(b"new")))?;
+    let pairs = String::from_iter((0..OLD_KEYS).map(|n| format!(" {{old}}{n} v")));
+    nodes[SOURCE].ok(&format!("MSET{pairs}"))?;
+    wait_for_info(&nodes[LEAVER], "cluster_raft_voters:3")?;
+    nodes.replicate_and_wait(LEAVER, SOURCE)?;
+    nodes.kill(SOURCE);
+    wait_for_info(&nodes[LEAVER], "cluster_slots_fail:16383")?;
+    nodes[LEAVER].ok("CONFIG SET rdb-key-save-delay 100000")?;
+    nodes[LEAVER].text(&["BGSAVE"])?;
+    // The reply waits for the save.
+    let mut clients = Vec::new();
+    wait_until("the replica leaves", || {
+        clients
+            .push_mut(nodes[LEAVER].connect()?)
+            .send(&["CLUSTER", "REPLICATE", "NO", "ONE"])?;
+        Ok(nodes[LEAVER]
+            .text(&["INFO", "replication"])?
+            .contains("role:master"))
+    })?;
+    action(&nodes)?;
+    // Cron deletes keys, and also samples this rate.
+    let (mut client, mut rates) = (nodes[LEAVER].connect()?, Vec::new());
+    wait_until("cron has run twice", || {
+        rates.push(number(&mut client, "stats", "instantaneous_ops_per_sec")?);
+        rates.dedup();
+        Ok(rates.len() > 2)
+    })?;
+    assert_eq!(nodes[LEAVER].call(&["DBSIZE"])?, Reply::Integer(OLD_KEYS));
+    nodes[LEAVER].ok("CONFIG SET rdb-key-save-delay 0")?;
+    wait_until("the keys are saved", || {
+        Ok(nodes[LEAVER].log().contains("Its data was saved"))
+    })?;
+    Ok(nodes)
+}
+
+#[test]
+fn the_last_copy_is_saved_if_its_node_gets_a_replica_meanwhile() -> Result<()> {
+    let nodes = with_a_delayed_save(|nodes| replicate(&nodes[OTHER], nodes.id(LEAVER)))?;
+    [LEAVER, OTHER]
+        .into_iter()
+        .try_for_each(|node| nodes.wait_until_empty(node))?;
+    assert_eq!(saved_keys(&nodes, LEAVER)?, Reply::Integer(OLD_KEYS));
+    Ok(())
+}
+
+#[test]
+fn the_last_copy_is_saved_before_its_node_imports_a_slot() -> Result<()> {
+    let (slot, mut name) = (slot_of(b"old"), String::new());
+    let nodes = with_a_delayed_save(|nodes| {
+        take_slot(&nodes[OTHER], slot)?;
+        name = nodes.migrate(OTHER, LEAVER, slot, slot)?;
+        wait_until("the import is postponed", || {
+            let row = nodes.migration(OTHER, &name)?.context("it is known")?;
+            ensure!(
+                row["state"] != "success",
+                "the import has deleted keys that are not saved"
+            );
+            Ok(row["message"].contains("keys of its former shard"))
+        })
+    })?;
+    assert_eq!(nodes.wait_for_migration(OTHER, &name)?, "success");
+    assert_eq!(saved_keys(&nodes, LEAVER)?, Reply::Integer(OLD_KEYS));
+    Ok(())
+}
+
+#[test]
+fn a_node_that_gets_a_slot_serves_it_only_after_its_flush() -> Result<()> {
+    let mut writer = None;
+    let nodes = with_a_delayed_save(|nodes| {
+        let command = format!("CLUSTER ADDSLOTS {}", slot_of(b"new"));
+        wait_until(&command, || Ok(nodes[LEAVER].ok(&command).is_ok()))?;
+        writer.insert(nodes[LEAVER].connect()?).send(&["SET", "new", "v"])
+    })?;
+    assert_eq!(writer.context("it has connected")?.receive()?, Reply::ok());
+    assert_eq!(nodes[LEAVER].text(&["GET", "new"])?, "v");
+    assert_eq!(nodes[LEAVER].call(&["DBSIZE"])?, Reply::Integer(1));
+    assert_eq!(saved_keys(&nodes, LEAVER)?, Reply::Integer(OLD_KEYS));
     Ok(())
 }
 

@@ -19,6 +19,9 @@ pub enum NotHere {
     /// This node is not the target of the migration.
     #[error("ERR this node is not the target of this migration")]
     NotTarget,
+    /// This node has not yet saved or flushed the keys of a node group that it has left.
+    #[error("TRYAGAIN this node still has the keys of its former shard. See its log")]
+    Discarding,
 }
 
 /// Starts a new import attempt and ends all earlier attempts. The keys from those attempts must be removed before new
@@ -35,6 +38,9 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
     let migration = view.state.migrations.get(&id).ok_or(NotHere::Unknown)?;
     if !is_incoming(&view, migration) || !view.is_primary() || cluster.engine.role.is_replica() {
         return Err(NotHere::NotTarget);
+    }
+    if cluster.is_discarding() {
+        return Err(NotHere::Discarding);
     }
     if !cluster
         .routing
