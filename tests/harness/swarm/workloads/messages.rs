@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rand::RngExt;
@@ -25,6 +25,8 @@ const BLOCKED_MS: u64 = 600;
 const WAITERS: usize = 3;
 /// The number of clients that pop at the same time, right after the push that serves the waiters.
 const RIVALS: usize = 4;
+/// A pop waits at most this long for a client that is blocked on several shards (`docs/guide/transactions.md`).
+const MAX_POP_DELAY: Duration = Duration::from_secs(1);
 
 /// One connection publishes in several ways. A subscriber must get each message once and in order.
 pub(super) struct PubSub;
@@ -371,6 +373,7 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
         Some(1) => rivals = (0..RIVALS).map(|_| session.open(&queue)).collect::<Option<_>>()?,
         Some(_) | None => {}
     }
+    let pushed = Instant::now();
     let mut replies = vec![session.call(&queue, &push).reply()?];
     rivals.iter_mut().try_for_each(|rival| rival.send(&pop))?;
     for rival in &mut rivals {
@@ -378,12 +381,17 @@ fn block_and_push(session: &mut Session<'_>, number: usize) -> Option<()> {
         replies.push(rival.judge(&pop, vec![reply]).reply()?);
     }
     if replies.iter().any(|reply| reply.text().is_some()) {
-        shared.suspect(
-            Check::Replies,
-            "a pop overtakes blocked clients",
-            &queue,
-            &[Disturbance],
-        );
+        // A wasteful request can keep the queue's stripe locked for that whole time.
+        let waited = pushed.elapsed();
+        if waited < MAX_POP_DELAY || !shared.has("wasteful one-address") {
+            let detail = format!("{queue}, after {waited:?}");
+            shared.suspect(
+                Check::Replies,
+                "a pop overtakes blocked clients",
+                detail,
+                &[Disturbance],
+            );
+        }
         return None;
     }
     for (waiter, job) in waiters.iter_mut().zip(&jobs) {
