@@ -644,8 +644,11 @@ fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing_needs_deb
 #[ignore = "slow"]
 fn a_planned_failover_waits_for_the_search_indexes_of_the_replica() -> Result<()> {
     let mut nodes = start_shard(3, 5_000, &[])?;
-    let fill = "for i = 1, 40000 do redis.call('HSET', '{a}' .. i, 't', 'some words ' .. i) end return 'OK'";
-    nodes[0].connect()?.text(&["EVAL", fill, "1", "{a}"])?;
+    // On a busy machine, one script for all keys would run for so long that its primary is replaced.
+    let fill = "for i = ARGV[1], ARGV[1] + 999 do redis.call('HSET', '{a}' .. i, 't', 'some words ' .. i) end return 'OK'";
+    for first in (0..40_000).step_by(1000) {
+        nodes[0].text(&["EVAL", fill, "1", "{a}", &first.to_string()])?;
+    }
     nodes[0].ok("FT.CREATE idx SCHEMA t TEXT")?;
     nodes[1].ok("CONFIG SET cluster-manual-failover-timeout 60000")?;
     nodes[1].ok("CONFIG SET shutdown-timeout 60")?;
