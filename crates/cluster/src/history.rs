@@ -61,6 +61,7 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
     // its earlier position, so that an empty primary does not erase it.
     if has_joined && !cluster.replication.lacks_valid_data() {
         *in_memory = Some(current);
+        cluster.routing.has_joined.store(true, Ordering::Release);
     }
     if let Some(position) = *in_memory {
         return (DataSource::Memory, position);
@@ -80,7 +81,13 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
 
 /// Returns `true` if this node has served or replicated since it started. Until then, its files may be of any node group.
 pub(crate) fn has_joined(cluster: &Cluster) -> bool {
-    cluster.origin.in_memory.lock().is_some()
+    cluster.routing.has_joined.load(Ordering::Acquire)
+}
+
+/// Returns `true` after a restart or a promotion, while the node group may have keys that this primary does not have. It must
+/// then neither give slots away nor conclude that they are empty.
+pub(crate) fn may_lack_keys(cluster: &Cluster) -> bool {
+    data(cluster).0 != DataSource::Memory || cluster.engine.role.is_replica()
 }
 
 /// Returns `true` once this replica has everything that its primary had at the start of its history. A member of the

@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{ClusterEntry, NodeGroup, View};
 use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_engine::write_stop::{StopCause, WriteStop};
@@ -75,7 +74,7 @@ pub(crate) fn give(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()>
             Some(owner) if owner == view.me => {}
             Some(_) | None => return Err(OWNER_CHANGED),
         }
-        if may_lack_keys(&cluster) {
+        if history::may_lack_keys(&cluster) {
             return Err(PlaneError::TryAgain(
                 "the owner of the slot does not serve it yet",
             ));
@@ -98,7 +97,7 @@ pub(crate) fn give(cluster: &Arc<Cluster>, slot: u16, to: NodeId) -> Pending<()>
 pub fn end_imports(cluster: &Arc<Cluster>, slots: SlotSet) -> Option<Pending<()>> {
     // No key may arrive between the check and the commit.
     let stop = pause_writes(cluster, slots.clone());
-    let may_lack_keys = may_lack_keys(cluster);
+    let may_lack_keys = history::may_lack_keys(cluster);
     if slots
         .iter()
         .any(|slot| database_with_keys(cluster, slot, 0).is_some())
@@ -116,11 +115,6 @@ pub fn end_imports(cluster: &Arc<Cluster>, slots: SlotSet) -> Option<Pending<()>
         drop(stop);
         committed.map(drop)
     }))
-}
-
-/// Returns `true` after a restart or a promotion, while the node group may have keys that this node does not have yet.
-fn may_lack_keys(cluster: &Cluster) -> bool {
-    history::data(cluster).0 != DataSource::Memory || cluster.engine.role.is_replica()
 }
 
 async fn ask_owner(cluster: Arc<Cluster>, owner: NodeId, slot: u16, to: NodeId) -> Result<(), PlaneError> {

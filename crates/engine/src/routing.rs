@@ -55,6 +55,8 @@ pub struct SlotRouting {
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
+    /// True once this node has served or replicated its node group's data since it started.
+    pub has_joined: AtomicBool,
     /// The time at which this primary noticed that its lease had expired, in monotonic ms. 0 if no expiry is recorded.
     down_since_ms: AtomicI64,
     /// True if a brief write pause prevented a blocked client from being served. The client's command must be retried
@@ -89,6 +91,7 @@ impl SlotRouting {
             plane,
             covered: AtomicBool::new(false),
             has_dead_owner: AtomicBool::new(false),
+            has_joined: AtomicBool::new(false),
             down_since_ms: AtomicI64::new(0),
             has_deferred_waiters: AtomicBool::new(false),
             waiting: Arc::clone(waiting),
@@ -134,6 +137,17 @@ impl SlotRouting {
             return self.plane.is_lease_valid();
         }
         self.plane.silent_ms() <= config.cluster_node_timeout_ms()
+    }
+
+    /// Returns `true` if this node is a primary that has restarted, and no leader has confirmed yet that none of its replicas
+    /// has newer data (ADR 0048). Until then, it must log nothing, and its keys say nothing about those of its node group.
+    pub fn is_unconfirmed(&self, view: &View) -> bool {
+        !self.has_joined.load(Ordering::Acquire)
+            && view.is_primary()
+            && view
+                .my_node_group()
+                .is_some_and(|group| !group.replicas.is_empty())
+            && !self.plane.is_lease_valid()
     }
 
     /// Returns the current routing rules.

@@ -1,12 +1,14 @@
 //! Tests which member serves a shard after a failure: the rules under "Failover" in `docs/guide/cluster.md`.
 
+use std::process::Command;
+
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Setup};
 use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Options, Role, Server, copy_folder};
+use holdfast_tests::server::{Binary, Options, Role, Server, copy_folder};
 use holdfast_tests::wait::wait_until;
 use nix::sys::signal::Signal;
 
@@ -168,6 +170,107 @@ fn a_primary_that_returns_with_an_old_snapshot_waits_for_its_replica() -> Result
     ensure!(shard[PRIMARY].call(&["GET", "k"])?.is_error());
     shard.resume(REPLICA)?;
     ensure_serves(&shard[REPLICA], "second")
+}
+
+#[test]
+fn a_primary_that_returns_empty_does_not_finish_its_migration() -> Result<()> {
+    let mut shard = start_shard(&[])?;
+    shard[PRIMARY].ok("CONFIG SET cluster-slot-migration-max-rate 1")?;
+    let name = shard.migrate(PRIMARY, VOTER, 0, 16383)?;
+    shard.stop(REPLICA)?;
+    shard.restart_on_new_port(PRIMARY)?;
+    wait_for_verdict(&shard, "waiting for node")?;
+    wait_until("the migration waits", || {
+        let row = shard.migration(PRIMARY, &name)?;
+        ensure!(
+            row.as_ref().is_none_or(|row| row["state"] != "success"),
+            "the slots have moved without their keys"
+        );
+        Ok(row.is_some_and(|row| row["message"].contains("does not serve its data yet")))
+    })?;
+    shard.resume(REPLICA)?;
+    ensure_serves(&shard[REPLICA], "first")
+}
+
+/// Restarts the primary without its data while its replica is suspended, and resumes the replica after `action`.
+fn with_an_unconfirmed_primary(
+    mut shard: Cluster,
+    action: impl FnOnce(&Cluster) -> Result<()>,
+) -> Result<()> {
+    write_without_replica(&mut shard, "1")?;
+    shard.restart_on_new_port(PRIMARY)?;
+    wait_for_verdict(&shard, "waiting for node")?;
+    action(&shard)?;
+    shard.resume(REPLICA)?;
+    ensure_serves(&shard[REPLICA], "first")
+}
+
+#[test]
+fn an_unconfirmed_primary_neither_logs_a_write_nor_gives_up_its_slots() -> Result<()> {
+    let shard = start_shard(&[("cluster-node-timeout", "4000")])?;
+    with_an_unconfirmed_primary(shard, |shard| {
+        for (command, code) in [
+            (&["FLUSHALL"][..], "CLUSTERDOWN"),
+            (&["CLUSTER", "FLUSHSLOT", "0"], "CLUSTERDOWN"),
+            (&["EVAL", "return redis.call('FLUSHDB')", "0"], "ERR"),
+            (&["CLUSTER", "FLUSHSLOTS"], "TRYAGAIN"),
+        ] {
+            let reply = shard[PRIMARY].call(command)?;
+            let is_refused = matches!(&reply, Reply::Error(text) if text.starts_with(code.as_bytes()));
+            ensure!(is_refused, "{command:?}: {reply:?}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn an_unconfirmed_primary_does_not_count_as_a_copy() -> Result<()> {
+    with_an_unconfirmed_primary(start_shard(&[])?, |shard| {
+        let status: serde_json::Value = serde_json::from_str(&shard[PRIMARY].text(&["CLUSTER", "STATUS"])?)?;
+        let mut nodes = status["nodes"].as_array().context("it lists the nodes")?.iter();
+        let primary = nodes.find(|node| node["id"] == shard.id(PRIMARY));
+        ensure!(primary.is_some_and(|node| node["in_sync"] == false), "{status}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_restore_does_not_take_an_unconfirmed_primary_for_an_empty_shard() -> Result<()> {
+    let store = tempfile::tempdir()?;
+    let shard = start_shard(&[("backup-destination", &store.path().to_string_lossy())])?;
+    let name = shard[PRIMARY].text(&["HF.BACKUP", "START", "WAIT"])?;
+    with_an_unconfirmed_primary(shard, |shard| {
+        let port = shard.address(PRIMARY).port().to_string();
+        let mut tool = Command::new(Binary::find(Role::Subject)?.path());
+        tool.arg("restore").arg(store.path());
+        let output = tool
+            .args(["--name", &name, "--port", &port, "--timeout", "10"])
+            .output()?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            !output.status.success() && errors.contains("does not serve yet"),
+            "{errors}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn an_unconfirmed_primary_imports_nothing() -> Result<()> {
+    let shard = start_shard(&[])?;
+    let name = shard.migrate(PRIMARY, VOTER, 0, 0)?;
+    assert_eq!(shard.wait_for_migration(PRIMARY, &name)?, "success");
+    with_an_unconfirmed_primary(shard, |shard| {
+        let name = shard.migrate(VOTER, PRIMARY, 0, 0)?;
+        wait_until("the import is refused", || {
+            ensure!(
+                !shard[PRIMARY].log().contains("importing 1 slots"),
+                "it has begun"
+            );
+            let row = shard.migration(VOTER, &name)?.context("it is known")?;
+            Ok(row["message"].contains("does not serve its data yet"))
+        })
+    })
 }
 
 #[test]

@@ -321,13 +321,14 @@ fn wait_for_primaries(node: &mut RestoreNode, connection: &RestoreConnection) ->
                 .ok_or_else(|| failed("invalid reply to CLUSTER STATUS"))
         };
         let (nodes, shards) = (list("nodes")?, list("shards")?);
-        let mut down = nodes.iter().filter(|node| node["up"] != true);
+        // A primary that has restarted answers before it is in sync, and may look empty although its shard has keys.
+        let mut down = nodes.iter().filter(|node| node["in_sync"] != true);
         let Some(dead) = down.find(|node| shards.iter().any(|shard| shard["primary"] == node["id"])) else {
             return Ok(has_waited);
         };
         if Instant::now() >= deadline {
             return Err(failed(format!(
-                "the primary {} does not answer; see 'holdfast cluster status'",
+                "the primary {} does not answer or does not serve yet; see 'holdfast cluster status'",
                 dead["name"]
             )));
         }

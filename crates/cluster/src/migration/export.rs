@@ -34,8 +34,8 @@ use super::filter::{NoPart, SlotFilter};
 use super::sender::{SendError, SlotSender};
 use super::table::MigrationStage;
 use super::{Migrations, is_outgoing};
-use crate::Cluster;
 use crate::plane::PlaneError;
+use crate::{Cluster, history};
 use of_slots::OfSlots;
 use pause::Pause;
 
@@ -60,6 +60,7 @@ const HANDOFF_TIME_DIVISOR: u32 = 10;
 const SLOW_HANDOFF: Duration = Duration::from_secs(1);
 const CYCLE_REASON: &str =
     "earlier migrations lead from its target to this node. If one of them is stuck, cancel it on its source";
+const NOT_SERVING_REASON: &str = "this node does not serve its data yet, and a replica may have newer keys";
 
 /// The reason a migration attempt failed.
 #[derive(Debug, thiserror::Error)]
@@ -85,8 +86,7 @@ enum ExportError {
 /// Starts the export thread if there is a migration to send, unless the thread is already running.
 pub fn follow(cluster: &Arc<Cluster>) {
     explain_waits(cluster);
-    if cluster.engine.is_loading()
-        || ready_migrations(&cluster.view()).next().is_none()
+    if ready_migrations(cluster, &cluster.view()).next().is_none()
         || cluster.migrations.exporting.swap(true, Ordering::AcqRel)
     {
         return;
@@ -101,14 +101,17 @@ pub fn follow(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Says in the log and in their status why migrations that would close a cycle do not start.
+/// Says in the log and in their status why outgoing migrations do not start.
 fn explain_waits(cluster: &Cluster) {
     let (view, now_ms) = (cluster.view(), cluster.engine.now_ms());
-    for Migration { id, .. } in outgoing_migrations(&view).filter(|m| closes_cycle(&view, m)) {
+    for migration @ Migration { id, .. } in outgoing_migrations(&view) {
+        let Some(reason) = reason_to_wait(cluster, &view, migration) else {
+            continue;
+        };
         cluster.migrations.table.note(*id, now_ms, |status| {
-            if status.last_error.is_empty() {
-                tracing::info!("Migration {id} is waiting: {CYCLE_REASON}");
-                CYCLE_REASON.clone_into(&mut status.last_error);
+            if status.last_error != reason {
+                tracing::info!("Migration {id} is waiting: {reason}");
+                reason.clone_into(&mut status.last_error);
             }
         });
     }
@@ -121,8 +124,17 @@ fn outgoing_migrations(view: &View) -> impl Iterator<Item = &Migration> {
 }
 
 /// Returns the outgoing migrations that may start.
-fn ready_migrations(view: &View) -> impl Iterator<Item = &Migration> {
-    outgoing_migrations(view).filter(|migration| !closes_cycle(view, migration))
+fn ready_migrations<'v>(cluster: &Cluster, view: &'v View) -> impl Iterator<Item = &'v Migration> {
+    outgoing_migrations(view).filter(move |migration| reason_to_wait(cluster, view, migration).is_none())
+}
+
+/// Returns why an outgoing migration must not start yet.
+fn reason_to_wait(cluster: &Cluster, view: &View, migration: &Migration) -> Option<&'static str> {
+    // A primary that has restarted keeps its place in the cluster state until a failover, which cancels the migration.
+    if history::may_lack_keys(cluster) {
+        return Some(NOT_SERVING_REASON);
+    }
+    closes_cycle(view, migration).then_some(CYCLE_REASON)
 }
 
 /// Returns `true` if earlier migrations lead from the target of `migration` back to its source. It must then wait for one of
@@ -155,7 +167,7 @@ fn run(cluster: &Arc<Cluster>) {
         let now = Instant::now();
         let at = |migration: &&Migration| due.get(&migration.id).map_or(now, |(at, _)| *at);
         // Pick the migration that has waited longest. Ties go to the one created first.
-        let Some(migration) = ready_migrations(&view).min_by_key(|m| (at(m), m.begun)) else {
+        let Some(migration) = ready_migrations(cluster, &view).min_by_key(|m| (at(m), m.begun)) else {
             return; // a migration that becomes ready later gets a new job
         };
         if at(&migration) > now {

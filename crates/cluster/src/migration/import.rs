@@ -22,6 +22,9 @@ pub enum NotHere {
     /// This node has not yet saved or flushed the keys of a node group that it has left.
     #[error("TRYAGAIN this node still has the keys of its former shard. See its log")]
     Discarding,
+    /// This node has restarted, and a replica may have newer data. An import would make its own files look newer.
+    #[error("TRYAGAIN the target does not serve its data yet")]
+    Unconfirmed,
 }
 
 /// Starts a new import attempt and ends all earlier attempts. The keys from those attempts must be removed before new
@@ -38,6 +41,9 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
     let migration = view.state.migrations.get(&id).ok_or(NotHere::Unknown)?;
     if !is_incoming(&view, migration) || !view.is_primary() || cluster.engine.role.is_replica() {
         return Err(NotHere::NotTarget);
+    }
+    if cluster.routing.is_unconfirmed(&view) {
+        return Err(NotHere::Unconfirmed);
     }
     if cluster.is_discarding() {
         return Err(NotHere::Discarding);

@@ -53,7 +53,7 @@ pub(super) struct NodeReport {
     pub keys: u64,
     pub used_bytes: u64,
     pub limit_bytes: u64,
-    /// True while the node shuts down, or is a primary that loads its files.
+    /// True while the node shuts down, or is a primary that loads its files or may lack its replicas' data.
     is_unavailable: bool,
     is_loading: bool,
     is_catching_up: bool,
@@ -164,7 +164,9 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
     let engine = &cluster.engine;
     let is_loading = engine.is_loading();
     // A load is part of a replica's sync. If the replica counted as down, the step that added it would be withdrawn.
-    let is_unavailable = is_loading && view.is_primary() || engine.shutdown_elapsed().is_some();
+    let is_unavailable = is_loading && view.is_primary()
+        || cluster.routing.is_unconfirmed(&view)
+        || engine.shutdown_elapsed().is_some();
     // Read this before the keys are counted. Otherwise keys that were just deleted would look like the node's own.
     let is_deleting = cluster.is_discarding() || cluster.has_strays.load(Ordering::Acquire);
     let own = Arc::clone(engine);

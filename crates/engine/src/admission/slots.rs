@@ -205,7 +205,24 @@ fn keyless_command(session: &Session, w: &mut Worker, entry: &CommandEntry) -> R
     }
     match w.engine.write_stops.blocks_keyless(entry) {
         true => Err(Redirect::Wait),
-        false => Ok(()),
+        false => keyless_write(w, entry),
+    }
+}
+
+/// Delays or refuses a write without keys on an unconfirmed primary. Once logged, it would make an empty AOF look like the
+/// newest data.
+fn keyless_write(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
+    let is_keyless_write = entry.is(Flags::WRITE) && entry.spec.keys.is_empty();
+    let Some(router) = w.router.as_ref().filter(|_| is_keyless_write) else {
+        return Ok(());
+    };
+    let view = router.routing.view();
+    if !router.routing.is_unconfirmed(&view) {
+        return Ok(());
+    }
+    match router.routing.rules(&w.engine.config, &view).wait {
+        true => Err(Redirect::Wait),
+        false => Err(Redirect::Down),
     }
 }
 
@@ -338,7 +355,7 @@ pub fn from_script(
         if !is_admitted && w.engine.write_stops.blocks_keyless(entry) {
             return Err(Redirect::Wait);
         }
-        return Ok(None);
+        return keyless_write(w, entry).map(|()| None);
     }
     let commands = std::iter::once((entry, *frame));
     decide(session, w, Some(locked), commands, None, RoutedFor::Script)

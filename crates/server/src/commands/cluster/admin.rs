@@ -242,6 +242,9 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         let keyspace = &cluster.engine.keyspace;
         let mut stop = slot_owner::pause_writes(&cluster, mine.clone());
         slot_owner::drain(&cluster, &mut stop).await?;
+        if cluster.routing.is_unconfirmed(&cluster.view()) {
+            return Err(PlaneError::TryAgain("this node does not serve its data yet"));
+        }
         if holdfast_cluster::slots::total(keyspace) > 0 {
             return Err(PlaneError::Failed(NOT_EMPTY.to_owned()));
         }
