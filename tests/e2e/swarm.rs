@@ -38,6 +38,7 @@ scenarios!(kept, finds_nothing_new:
     blocked_clients_with_skewed_clocks,
     broken_network,
     empty_shard_returns_late,
+    empty_source_resumes_migration,
     forgotten_aof,
     killed_primaries,
     kills_during_migrations,

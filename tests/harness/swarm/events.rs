@@ -16,7 +16,14 @@ use super::workloads::{data_slots, fill};
 /// A fault that lasts this long may outlast `cluster-primary-wait-time`, which is 15 s, with the node's restart.
 const LONG_FAULT: Duration = Duration::from_secs(10);
 /// The faults that keep a node's threads from running.
-const PROCESS_PAUSES: &[&str] = &["freeze", "pauses", "pause-others", "throttle", "throttle-all"];
+const PROCESS_PAUSES: &[&str] = &[
+    "freeze",
+    "pauses",
+    "pause-others",
+    "throttle",
+    "throttle-all",
+    "unconfirmed-primary",
+];
 
 /// What has happened in the current episode.
 #[derive(Default)]

@@ -51,6 +51,14 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
         Ok(kill(run, &[node])? && start(run, node))
     })
     .weight(2),
+    // The replicas freeze, and the primary is killed and started. It stays the primary, but cannot know if its data is the newest.
+    StepKind::new(
+        "unconfirmed-primary",
+        "cluster replicas",
+        Shard,
+        restart_without_replicas,
+    )
+    .weight(4),
     StepKind::new("kill-shard", "replicas", Shard, |run, step, _| {
         kill(run, &run.layout.shard(step.shard).members())
     }),
@@ -237,6 +245,14 @@ fn each_node(run: &mut Run<'_>, mut fault: impl FnMut(&mut Run<'_>, usize) -> Re
 fn kill(run: &mut Run<'_>, nodes: &[usize]) -> Result<bool> {
     nodes.iter().for_each(|node| run.hit(*node, Some(Ending::Crash)));
     run.machines.kill(nodes)
+}
+
+fn restart_without_replicas(run: &mut Run<'_>, step: &Step, primary: usize) -> Result<bool> {
+    for replica in run.layout.shard(step.shard).replicas.clone() {
+        impair(run, replica, |run| run.machines.stop(replica))?;
+    }
+    run.cause(Cause::OtherStep);
+    Ok(kill(run, &[primary])? && start(run, primary))
 }
 
 /// Starts a node. If that fails, the end of the episode tries again and reports it.
