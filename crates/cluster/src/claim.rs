@@ -2,7 +2,7 @@
 //! claims such a slot if it is unassigned. If another node owns the slot, this node marks it as importing. The keys are
 //! then neither served nor lost, and `redis-cli --cluster fix` can find them.
 //!
-//! Must not know: files.
+//! Must not know: the format of files.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,10 +13,12 @@ use holdfast_cluster_state::state::{ClusterEntry, Dropped, Observed, Route, View
 use holdfast_cluster_state::{SLOTS, SlotSet};
 
 use super::{doubtful_keys, migration, react, slots};
-use crate::Cluster;
+use crate::{Cluster, history};
 
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between attempts to save migrated keys.
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between the first assignment of a slot and this node's claims. An operator assigns slots to one node at a time.
 const ASSIGNMENT_GRACE_TIME: Duration = Duration::from_millis(500);
 
@@ -78,7 +80,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     }
     let (me, mut free, mut others) = (view.me, SlotSet::new(), 0);
     let migrated_slots = migrated_slots(&view);
-    control::spawn(discard_migrated_keys(Arc::clone(cluster)));
+    start_discarding(cluster);
     if counts.iter().any(|keys| *keys > 0) && crate::obsolete::mark(cluster, &view) {
         return;
     }
@@ -131,19 +133,71 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     cluster.view_owner.applied().await;
 }
 
-/// Schedules the removal of keys that slot migrations left behind. This node's saved cluster state may be older than
-/// the keys that it loaded, so the function first waits for the latest committed state.
-async fn discard_migrated_keys(cluster: Arc<Cluster>) {
-    while cluster.plane().propose(ClusterEntry::Barrier).await.is_err() {
+/// Runs when this node is promoted. Its former primary may not have removed all keys of migrated slots, and this node may have
+/// started or joined only after their migration.
+pub(crate) fn promoted(cluster: &Arc<Cluster>, view: &View) {
+    let slots = migrated_slots(view);
+    if slots.is_empty() || cluster.engine.is_loading() {
+        return;
+    }
+    match history::has_joined(cluster) {
+        true => react::abandon(cluster, &slots),
+        false => start_discarding(cluster),
+    }
+}
+
+/// Runs [`discard_migrated_keys`] in the background. No stray key is removed meanwhile, because it may have to be saved first.
+fn start_discarding(cluster: &Arc<Cluster>) {
+    if !cluster.origin.is_checking_strays.swap(true, Ordering::AcqRel) {
+        let cluster = Arc::clone(cluster);
+        control::spawn(async move {
+            discard_migrated_keys(&cluster).await;
+            cluster.origin.is_checking_strays.store(false, Ordering::Release);
+        });
+    }
+}
+
+/// Schedules the removal of loaded keys that slot migrations left behind. This node's saved cluster state may be older than
+/// those keys, so the function first waits for the latest committed state.
+async fn discard_migrated_keys(cluster: &Arc<Cluster>) {
+    while cluster.engine.is_loading()
+        || cluster.routing.is_unconfirmed(&cluster.view())
+        || cluster.plane().propose(ClusterEntry::Barrier).await.is_err()
+    {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    let slots = migrated_slots(&cluster.view());
-    // Use a job, because `abandon` needs a lock that the removal of keys holds while it waits for a stripe.
-    if !slots.is_empty()
-        && let Err(error) = holdfast_base_threads::blocking(move || react::abandon(&cluster, &slots)).await
-    {
-        tracing::warn!("Failed to remove the keys of migrated slots: {error}");
+    loop {
+        let own = Arc::clone(cluster);
+        // Use a job, because `abandon` needs a lock that the removal of keys holds while it waits for a stripe.
+        match holdfast_base_threads::blocking(move || save_and_abandon(&own)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => {
+                tracing::warn!("This node keeps the keys of migrated slots, because {error}. Repair the disk")
+            }
+            Err(error) => return tracing::warn!("Failed to remove the keys of migrated slots: {error}"),
+        }
+        tokio::time::sleep(SAVE_RETRY_INTERVAL).await;
     }
+}
+
+/// Schedules the removal of the keys of migrated slots. Saves them first if they come from a snapshot, because their new owner
+/// may have started from one that is older than the migration too.
+fn save_and_abandon(cluster: &Cluster) -> Result<(), String> {
+    let view = cluster.view();
+    let slots = migrated_slots(&view);
+    if slots.is_empty() || !view.is_primary() {
+        return Ok(());
+    }
+    let is_from_aof = cluster.persistence.loading.at_start.lock().is_aof;
+    if !is_from_aof && !slots::with_keys(&cluster.engine.keyspace, &slots).is_empty() {
+        history::set_aside(
+            cluster,
+            "This node's snapshot has keys of slots that have moved since, which their new owner may lack",
+        )?;
+    }
+    // The slots may have moved again during the save.
+    react::abandon(cluster, &migrated_slots(&cluster.view()));
+    Ok(())
 }
 
 /// Returns the slots of other node groups in which a finished migration may have left keys that can be deleted.

@@ -21,6 +21,8 @@ use crate::{Cluster, obsolete};
 pub(crate) struct DataOrigin {
     /// True if the files had any keys at startup.
     pub has_loaded_keys: AtomicBool,
+    /// True while the loaded keys of migrated slots may still have to be saved.
+    pub is_checking_strays: AtomicBool,
     /// The last known position, once this node has served or replicated its node group's data.
     in_memory: Mutex<Option<DataPosition>>,
     /// True once this replica has reached the offset at which its primary's history began.

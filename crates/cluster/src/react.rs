@@ -28,7 +28,7 @@ use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::{Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 
-use super::{cluster_wide, doubtful_keys, history, in_sync, migration, obsolete, stray_keys};
+use super::{claim, cluster_wide, doubtful_keys, history, in_sync, migration, obsolete, stray_keys};
 use crate::Cluster;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
@@ -102,6 +102,9 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         cluster.plane().set_flush_pending(true);
     }
     update_role(cluster, before, view);
+    if view.is_primary() && before.is_some_and(|before| !before.is_primary()) {
+        claim::promoted(cluster, view);
+    }
     redirect_waiters(cluster);
     cluster.engine.waits.wake_all();
     in_sync::watch::refresh(cluster);
@@ -342,7 +345,9 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     if cluster.is_flush_pending() {
         empty(cluster, w);
     }
-    if cluster.has_strays.load(Ordering::Acquire) {
+    if cluster.has_strays.load(Ordering::Acquire)
+        && !cluster.origin.is_checking_strays.load(Ordering::Acquire)
+    {
         remove_strays(cluster, w);
     }
     doubtful_keys::reconcile(cluster);

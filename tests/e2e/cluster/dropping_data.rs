@@ -425,6 +425,52 @@ fn a_node_that_gets_a_slot_serves_it_only_after_its_flush() -> Result<()> {
     Ok(())
 }
 
+/// Moves the slot of the key `k` from the source to the target, after `saver` has saved a snapshot with that key.
+fn migrate_after_a_snapshot(nodes: &Cluster, saver: usize) -> Result<()> {
+    set(nodes, "k", "v")?;
+    wait_until("the key has arrived", || {
+        Ok(nodes[saver].call(&["DBSIZE"])? == Reply::Integer(1))
+    })?;
+    nodes[saver].ok("SAVE")?;
+    let name = nodes.migrate(SOURCE, TARGET, slot_of(b"k"), slot_of(b"k"))?;
+    assert_eq!(nodes.wait_for_migration(SOURCE, &name)?, "success");
+    nodes.wait_until_empty(saver)
+}
+
+#[test]
+fn a_source_that_starts_from_an_older_snapshot_saves_the_migrated_keys() -> Result<()> {
+    let mut nodes = Cluster::one_owner(3, &[("save", "")])?;
+    migrate_after_a_snapshot(&nodes, SOURCE)?;
+    for node in [SOURCE, TARGET] {
+        nodes.kill(node);
+        nodes.restart_node(node)?;
+    }
+    nodes.wait_until_empty(SOURCE)?;
+    assert_eq!(saved_keys(&nodes, SOURCE)?, Reply::Integer(1));
+    Ok(())
+}
+
+#[test]
+fn a_promoted_replica_removes_keys_that_migrated_before_it_started() -> Result<()> {
+    let replica = 2;
+    let mut nodes = Cluster::one_owner(3, &[("save", ""), ("cluster-primary-wait-time", "forever")])?;
+    wait_for_info(&nodes[replica], "cluster_raft_voters:3")?;
+    nodes.replicate_and_wait(replica, SOURCE)?;
+    wait_for_info(&nodes[SOURCE], "cluster_in_sync_replicas:1")?;
+    migrate_after_a_snapshot(&nodes, replica)?;
+    nodes.kill(SOURCE);
+    nodes.kill(replica);
+    // The replica has loaded its snapshot before the election can end.
+    nodes.restart_node(replica)?;
+    nodes.restart_node(SOURCE)?;
+    wait_until("the replica is promoted", || {
+        Ok(nodes[replica]
+            .text(&["INFO", "replication"])?
+            .contains("role:master"))
+    })?;
+    nodes.wait_until_empty(replica)
+}
+
 #[test]
 fn data_that_was_set_aside_is_not_replaced_by_the_next_event() -> Result<()> {
     let mut nodes = Cluster::one_owner(3, &[("cluster-replica-no-failover", "yes")])?;
