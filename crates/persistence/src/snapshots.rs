@@ -396,11 +396,13 @@ pub fn begin_file(
     // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
     // position for a partial resync. Redis 7.0.15 omits it too. A cluster also needs the position to compare copies.
     let role = &persistence.engine.role;
-    let is_in_cluster = persistence.engine.routing.get().is_some();
-    let is_known = role.is_replica() || role.has_backlog();
+    let routing = persistence.engine.routing.get();
+    // An AOF without a position wins an election, so an unconfirmed primary must not write one.
+    let is_unconfirmed = routing.is_some_and(|routing| routing.is_unconfirmed(&routing.view()));
+    let is_known = role.is_replica() || role.has_backlog() || is_unconfirmed;
     if let Some((offset, db)) = notes
         .place
-        .filter(|(offset, _)| is_known || (is_in_cluster && *offset > 0))
+        .filter(|(offset, _)| is_known || (routing.is_some() && *offset > 0))
     {
         let id = persistence.history.lock().id_at(offset);
         file.aux("repl-stream-db", db.to_string().as_bytes());

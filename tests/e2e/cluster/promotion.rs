@@ -214,6 +214,7 @@ fn an_unconfirmed_primary_neither_logs_a_write_nor_gives_up_its_slots() -> Resul
             (&["CLUSTER", "FLUSHSLOT", "0"], "CLUSTERDOWN"),
             (&["EVAL", "return redis.call('FLUSHDB')", "0"], "ERR"),
             (&["CLUSTER", "FLUSHSLOTS"], "TRYAGAIN"),
+            (&["CLUSTER", "DECIDE", "1", "ABORT"], "TRYAGAIN"),
         ] {
             let reply = shard[PRIMARY].call(command)?;
             let is_refused = matches!(&reply, Reply::Error(text) if text.starts_with(code.as_bytes()));
@@ -270,6 +271,46 @@ fn an_unconfirmed_primary_imports_nothing() -> Result<()> {
             let row = shard.migration(VOTER, &name)?.context("it is known")?;
             Ok(row["message"].contains("does not serve its data yet"))
         })
+    })
+}
+
+#[test]
+fn an_old_snapshot_does_not_win_as_the_base_of_a_new_aof() -> Result<()> {
+    let mut shard = start_shard(&[AOF])?;
+    let standalone = Server::start(Role::Subject, &Options::new())?;
+    for command in ["SET k old", "SAVE"] {
+        assert_eq!(standalone.connect()?.command(command)?, Reply::ok());
+    }
+    shard.stop(REPLICA)?;
+    shard.kill(PRIMARY);
+    shard.kill(REPLICA);
+    std::fs::remove_dir_all(shard.data_dir(PRIMARY).join("appendonlydir"))?;
+    std::fs::copy(
+        standalone.dir().join("dump.rdb"),
+        shard.data_dir(PRIMARY).join("dump.rdb"),
+    )?;
+    for _ in 0..2 {
+        shard.restart_on_new_port(PRIMARY)?;
+        wait_until("the AOF is written", || {
+            let fields = shard[PRIMARY].text(&["INFO", "persistence"])?;
+            Ok([
+                "loading:0",
+                "aof_rewrite_in_progress:0",
+                "aof_rewrite_scheduled:0",
+            ]
+            .iter()
+            .all(|field| fields.lines().any(|line| line == *field)))
+        })?;
+    }
+    shard.restart_on_new_port(REPLICA)?;
+    wait_until("a node serves", || {
+        let replies = [PRIMARY, REPLICA].map(|node| shard[node].call(&["GET", "k"]));
+        let value = replies.into_iter().flatten().find(|reply| !reply.is_error());
+        ensure!(
+            value.as_ref().is_none_or(|value| value.text() == Some("first")),
+            "{value:?}"
+        );
+        Ok(value.is_some())
     })
 }
 

@@ -268,8 +268,10 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     inner.note_removals(cluster, &due.remove);
     inner.disconnect_waiting(cluster);
     // Propose no changes during shutdown. The replicas disconnect then, but they must stay in the in-sync set so that
-    // one of them can take over. A manual failover adds its replica, which must not be removed again.
+    // one of them can take over. A manual failover adds its replica, which must not be removed again. The leader would ignore
+    // an unconfirmed primary.
     if inner.is_proposing
+        || cluster.routing.is_unconfirmed(&view)
         || cluster.engine.shutdown.is_cancelled()
         || cluster.engine.write_stops.is_log_closed()
     {

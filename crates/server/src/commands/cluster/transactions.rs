@@ -9,6 +9,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_resp::Reply;
 
+use super::super::ServerError;
 use super::admin::{Outcome, error, text};
 use super::job::{ClusterCall, ClusterCommand, ClusterReply, changes, reads};
 
@@ -119,6 +120,9 @@ fn decide(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         (_, true) => Verdict::Abort,
         (false, false) => return Err(error("syntax error")),
     };
+    if ask.cluster.routing.is_unconfirmed(&ask.view) {
+        return Err(ServerError::new("TRYAGAIN this node does not serve its data yet"));
+    }
     let (transactions, name) = (&ask.server.engine.transactions, text(ask.args.get(2)));
     let id = transactions
         .open_records()
