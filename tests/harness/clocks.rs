@@ -47,6 +47,8 @@ impl WallClock {
             // Make libfaketime reread the offset file every second.
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
+            // This workaround of libfaketime ends each timed wait on a monotonic clock at once, so jemalloc's threads would spin.
+            "FAKETIME_FORCE_MONOTONIC_FIX=0".to_owned(),
         ]
     }
 
