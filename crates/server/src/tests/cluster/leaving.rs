@@ -303,6 +303,8 @@ fn promoted_replica_removes_leftover_keys() {
     node.follow();
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
     node.migrate(A, name(3));
+    // Without a report, the node would count as one that has just loaded its files, and check them in the background.
+    cluster::react::report(&node.fixture.cluster());
     node.cron();
     node.check(&mut s, &[("CLUSTER COUNTKEYSINSLOT 15495", ":2 ")]);
     node.agree(Change::Failover {
