@@ -11,10 +11,14 @@ use std::time::Duration;
 use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{ClusterEntry, Dropped, Observed, Route, View};
 use holdfast_cluster_state::{SLOTS, SlotSet};
+use holdfast_engine::wait::WaitReason;
 
 use super::{doubtful_keys, migration, react, slots};
+use crate::plane::PlaneError;
 use crate::{Cluster, history};
 
+/// Says why an import has to wait for [`is_checking_strays`].
+pub(crate) const UNSAVED_STRAYS: &str = "the target may still have to save keys that it has loaded. See its log";
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between attempts to save migrated keys.
@@ -80,9 +84,11 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     }
     let (me, mut free, mut others) = (view.me, SlotSet::new(), 0);
     let migrated_slots = migrated_slots(&view);
-    start_discarding(cluster);
-    if counts.iter().any(|keys| *keys > 0) && crate::obsolete::mark(cluster, &view) {
-        return;
+    if counts.iter().any(|keys| *keys > 0) {
+        start_discarding(cluster);
+        if crate::obsolete::mark(cluster, &view) {
+            return;
+        }
     }
     let mut changes = Vec::new();
     for slot in (0..SLOTS).filter(|slot| counts[usize::from(*slot)] > 0) {
@@ -146,13 +152,32 @@ pub(crate) fn promoted(cluster: &Arc<Cluster>, view: &View) {
     }
 }
 
-/// Runs [`discard_migrated_keys`] in the background. No stray key is removed meanwhile, because it may have to be saved first.
+/// Returns `true` while the loaded keys of migrated slots may still have to be saved. Until then, no stray key may be removed,
+/// and no slot may be imported.
+pub(crate) fn is_checking_strays(cluster: &Cluster) -> bool {
+    cluster.origin.is_checking_strays.load(Ordering::Acquire)
+}
+
+/// Waits until [`is_checking_strays`] is `false`.
+///
+/// # Errors
+/// Returns [`PlaneError::TryAgain`] after `cluster-node-timeout`.
+pub(crate) async fn wait_for_stray_check(cluster: &Cluster) -> Result<(), PlaneError> {
+    let changes = cluster.engine.waits.notifier(WaitReason::Cluster);
+    let checked = changes.until(|| (!is_checking_strays(cluster)).then_some(()));
+    tokio::time::timeout(cluster.engine.config.cluster_node_timeout(), checked)
+        .await
+        .map_err(|_| PlaneError::TryAgain(UNSAVED_STRAYS))
+}
+
+/// Runs [`discard_migrated_keys`] in the background.
 fn start_discarding(cluster: &Arc<Cluster>) {
     if !cluster.origin.is_checking_strays.swap(true, Ordering::AcqRel) {
         let cluster = Arc::clone(cluster);
         control::spawn(async move {
             discard_migrated_keys(&cluster).await;
             cluster.origin.is_checking_strays.store(false, Ordering::Release);
+            cluster.engine.waits.wake(WaitReason::Cluster);
         });
     }
 }

@@ -30,6 +30,7 @@ use holdfast_storage::slot::key_slot;
 
 use super::{claim, cluster_wide, doubtful_keys, history, in_sync, migration, obsolete, stray_keys};
 use crate::Cluster;
+use crate::plane::PlaneError;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
 /// turn, so the command can arrive after the node has already been removed.
@@ -345,9 +346,7 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     if cluster.is_flush_pending() {
         empty(cluster, w);
     }
-    if cluster.has_strays.load(Ordering::Acquire)
-        && !cluster.origin.is_checking_strays.load(Ordering::Acquire)
-    {
+    if cluster.has_strays.load(Ordering::Acquire) && !claim::is_checking_strays(cluster) {
         remove_strays(cluster, w);
     }
     doubtful_keys::reconcile(cluster);
@@ -507,9 +506,13 @@ pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
 /// Removes the keys that remain from an earlier time when this node owned `slot`. Call this before importing the slot
 /// key by key. Otherwise the old keys would conflict with the incoming keys, or reappear once this node serves the
 /// slot.
-pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
+///
+/// # Errors
+/// Returns [`PlaneError::TryAgain`] if such keys have to be saved first, and that takes too long.
+pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) -> Result<(), PlaneError> {
+    claim::wait_for_stray_check(cluster).await?;
     if !cluster.lost.lock().contains(slot) {
-        return;
+        return Ok(());
     }
     let own = Arc::clone(cluster);
     let is_wanted = move || must_keep(&own, slot);
@@ -519,6 +522,7 @@ pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
         is_wanted,
     )
     .await;
+    Ok(())
 }
 
 /// Returns `true` if the keys of a slot in `cluster.lost` are no strays, because the group has regained the slot since.

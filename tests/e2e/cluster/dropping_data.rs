@@ -451,6 +451,44 @@ fn a_source_that_starts_from_an_older_snapshot_saves_the_migrated_keys() -> Resu
 }
 
 #[test]
+fn a_slot_returns_to_its_source_only_after_that_has_saved_the_migrated_keys() -> Result<()> {
+    let (mut nodes, slot) = (Cluster::one_owner(3, &[("save", "")])?, slot_of(b"k"));
+    migrate_after_a_snapshot(&nodes, SOURCE)?;
+    // The save fails, because it cannot rename an earlier file to the name of a folder.
+    let earlier = nodes.data_dir(SOURCE).join("dump.rdb.lost-writes");
+    for suffix in ["", "1", "2"] {
+        std::fs::write(earlier.with_added_extension(suffix), "")?;
+    }
+    let obstacle = earlier.with_added_extension("3");
+    std::fs::create_dir(&obstacle)?;
+    nodes.kill(SOURCE);
+    nodes.restart_node(SOURCE)?;
+    wait_until("the save has failed", || {
+        Ok(nodes[SOURCE].log().contains("keeps the keys of migrated slots"))
+    })?;
+
+    let import = format!("CLUSTER SETSLOT {slot} IMPORTING {}", nodes.id(TARGET));
+    let reply = nodes[SOURCE].connect()?.command(&import)?;
+    ensure!(format!("{reply:?}").contains("TRYAGAIN"), "{reply:?}");
+    nodes.client().run(&["DEL", "k"])?;
+    let name = nodes.migrate(TARGET, SOURCE, slot, slot)?;
+    wait_until("the import is postponed", || {
+        let row = nodes.migration(TARGET, &name)?.context("it is known")?;
+        ensure!(
+            row["state"] != "success",
+            "the import has deleted keys that are not saved"
+        );
+        Ok(row["message"].contains("has loaded"))
+    })?;
+
+    std::fs::remove_dir(obstacle)?;
+    assert_eq!(nodes.wait_for_migration(TARGET, &name)?, "success");
+    assert_eq!(saved_keys(&nodes, SOURCE)?, Reply::Integer(1));
+    assert_eq!(nodes[SOURCE].call(&["DBSIZE"])?, Reply::Integer(0));
+    Ok(())
+}
+
+#[test]
 fn a_promoted_replica_removes_keys_that_migrated_before_it_started() -> Result<()> {
     let replica = 2;
     let mut nodes = Cluster::one_owner(3, &[("save", ""), ("cluster-primary-wait-time", "forever")])?;

@@ -8,7 +8,7 @@ use holdfast_cluster_state::{MigrationId, NodeId};
 use holdfast_engine::routing::import::{Importing, RESERVE_DIVISOR};
 
 use super::{Migrations, is_incoming};
-use crate::{Cluster, in_sync};
+use crate::{Cluster, claim, in_sync};
 
 /// The reason why this node cannot start importing a migration's slots.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +25,9 @@ pub enum NotHere {
     /// This node has restarted, and a replica may have newer data. An import would make its own files look newer.
     #[error("TRYAGAIN the target does not serve its data yet")]
     Unconfirmed,
+    /// This node has restarted, and an import could delete keys that it has to save first.
+    #[error("TRYAGAIN {}", claim::UNSAVED_STRAYS)]
+    UnsavedStrays,
 }
 
 /// Starts a new import attempt and ends all earlier attempts. The keys from those attempts must be removed before new
@@ -47,6 +50,9 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
     }
     if cluster.is_discarding() {
         return Err(NotHere::Discarding);
+    }
+    if claim::is_checking_strays(cluster) {
+        return Err(NotHere::UnsavedStrays);
     }
     if !cluster
         .routing

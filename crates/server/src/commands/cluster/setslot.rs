@@ -108,7 +108,7 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
         // If this node owned the slot in the past, it may still have old keys in it. `clear_lost` deletes them, but
         // only if the node has already noticed that it lost the slot. So apply the latest view first.
         cluster.view_owner.applied().await;
-        react::clear_lost(&cluster, slot).await;
+        react::clear_lost(&cluster, slot).await?;
         agree(&cluster, ClusterEntry::MarkImporting { slot, importer }).await
     })))
 }
