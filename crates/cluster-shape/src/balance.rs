@@ -284,7 +284,7 @@ impl<'s> Situation<'s> {
     }
 
     pub(crate) fn unhealthy(&self, shard: &Shard<'_>) -> String {
-        if let Some(advice) = self.still_loading(shard.primary()) {
+        if let Some(advice) = self.still_starting(shard.primary()) {
             return advice;
         }
         match shard.members.iter().find(|node| self.health(node) < Health::New) {

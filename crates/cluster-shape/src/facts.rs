@@ -37,6 +37,8 @@ pub struct NodeFacts {
     pub health: Health,
     /// True while the node loads its data. A replica is then up, but no copy. A primary counts as down, although it votes.
     pub is_loading: bool,
+    /// True while a restarted primary waits for the election in its shard. It counts as down, although it votes.
+    pub is_unconfirmed: bool,
     /// True if the node has any key.
     pub has_keys: bool,
     /// True if the node is a replica that is not in sync, by its own account.

@@ -110,7 +110,7 @@ impl Situation<'_> {
             );
         }
         if let Some(shard) = self.active.iter().find(|shard| !self.is_copy(shard.primary())) {
-            return Some(self.still_loading(shard.primary()).unwrap_or_else(|| {
+            return Some(self.still_starting(shard.primary()).unwrap_or_else(|| {
                 format!(
                     "the primary {} is down, and no replica has taken over. Start it, or see \"Failover\" in docs/guide/cluster.md",
                     shard.primary().name()

@@ -250,7 +250,7 @@ fn check_successor(now: &Situation<'_>, old: NodeId, new: NodeId) -> Result<(), 
             old.name()
         ));
     };
-    if let Some(advice) = now.still_loading(new) {
+    if let Some(advice) = now.still_starting(new) {
         return Err(format!("Cannot replace the node: {advice}"));
     }
     let is_reserved = now

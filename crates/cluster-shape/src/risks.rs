@@ -16,7 +16,7 @@ pub fn risks(state: &ClusterState, facts: &Facts) -> Vec<String> {
     let now = Situation::new(state, facts);
     let voters: Vec<&Node> = state
         .voters()
-        .filter(|node| now.health(node) > Health::Down || facts.of(node.id).is_loading)
+        .filter(|node| now.health(node) > Health::Down || now.still_starting(node).is_some())
         .collect();
     let (all, up) = (state.voters().count(), voters.len());
     let mut risks = Vec::from_iter(match up.saturating_sub(all / 2) {

@@ -84,10 +84,21 @@ impl<'s> Situation<'s> {
         self.facts.of(node.id).health
     }
 
-    /// Returns the advice for a node that counts as down only because it loads its data.
-    pub(crate) fn still_loading(&self, node: &Node) -> Option<String> {
-        (self.health(node) == Health::Down && self.facts.of(node.id).is_loading)
-            .then(|| format!("{} is loading its data. Wait until it has finished", node.name()))
+    /// Returns the advice for a node that counts as down only because it has not finished its start.
+    pub(crate) fn still_starting(&self, node: &Node) -> Option<String> {
+        let (facts, name) = (self.facts.of(node.id), node.name());
+        if facts.health > Health::Down {
+            None
+        } else if facts.is_loading {
+            Some(format!("{name} is loading its data. Wait until it has finished"))
+        } else if facts.is_unconfirmed {
+            Some(format!(
+                "{name} has restarted, and a replica may have newer data. Start its replicas, or see \"Failover\" in \
+                 docs/guide/cluster.md"
+            ))
+        } else {
+            None
+        }
     }
 
     pub(crate) fn departure(&self, node: &Node) -> Option<&'s Departure> {

@@ -18,7 +18,8 @@ use crate::plane::PlaneError;
 use crate::{Cluster, history};
 
 /// Says why an import has to wait for [`is_checking_strays`].
-pub(crate) const UNSAVED_STRAYS: &str = "the target may still have to save keys that it has loaded. See its log";
+pub(crate) const UNSAVED_STRAYS: &str =
+    "the target may still have to save keys that it has loaded. See its log";
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between attempts to save migrated keys.

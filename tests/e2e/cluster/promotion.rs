@@ -225,12 +225,16 @@ fn an_unconfirmed_primary_neither_logs_a_write_nor_gives_up_its_slots() -> Resul
 }
 
 #[test]
-fn an_unconfirmed_primary_does_not_count_as_a_copy() -> Result<()> {
+fn an_unconfirmed_primary_counts_as_a_voter_but_not_as_a_copy() -> Result<()> {
     with_an_unconfirmed_primary(start_shard(&[])?, |shard| {
         let status: serde_json::Value = serde_json::from_str(&shard[PRIMARY].text(&["CLUSTER", "STATUS"])?)?;
         let mut nodes = status["nodes"].as_array().context("it lists the nodes")?.iter();
         let primary = nodes.find(|node| node["id"] == shard.id(PRIMARY));
         ensure!(primary.is_some_and(|node| node["in_sync"] == false), "{status}");
+        ensure!(
+            !status["risks"].to_string().contains("has no majority"),
+            "{status}"
+        );
         Ok(())
     })
 }

@@ -56,6 +56,7 @@ pub(super) struct NodeReport {
     /// True while the node shuts down, or is a primary that loads its files or may lack its replicas' data.
     is_unavailable: bool,
     is_loading: bool,
+    is_unconfirmed: bool,
     is_catching_up: bool,
     is_cleaning_up: bool,
     wants_to_leave: bool,
@@ -99,7 +100,7 @@ impl Survey {
             if let Some(call) = call
                 && let Ok(Some(report)) = call.await
             {
-                node.is_loading = report.is_loading;
+                (node.is_loading, node.is_unconfirmed) = (report.is_loading, report.is_unconfirmed);
                 if !report.is_unavailable {
                     node = report.facts(health);
                     facts.is_measured &= report.slot_bytes.is_some();
@@ -122,6 +123,7 @@ impl NodeReport {
         NodeFacts {
             health,
             is_loading: self.is_loading,
+            is_unconfirmed: self.is_unconfirmed,
             has_keys: self.keys > 0,
             is_catching_up: self.is_catching_up,
             is_cleaning_up: self.is_cleaning_up,
@@ -162,11 +164,10 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         .await;
     cluster.view_owner.applied().await;
     let engine = &cluster.engine;
-    let is_loading = engine.is_loading();
+    let (is_loading, is_unconfirmed) = (engine.is_loading(), cluster.routing.is_unconfirmed(&view));
     // A load is part of a replica's sync. If the replica counted as down, the step that added it would be withdrawn.
-    let is_unavailable = is_loading && view.is_primary()
-        || cluster.routing.is_unconfirmed(&view)
-        || engine.shutdown_elapsed().is_some();
+    let is_unavailable =
+        is_loading && view.is_primary() || is_unconfirmed || engine.shutdown_elapsed().is_some();
     // Read this before the keys are counted. Otherwise keys that were just deleted would look like the node's own.
     let is_deleting = cluster.is_discarding() || cluster.has_strays.load(Ordering::Acquire);
     let own = Arc::clone(engine);
@@ -190,6 +191,7 @@ async fn report(cluster: &Arc<Cluster>, revision: u64) -> Option<NodeReport> {
         limit_bytes: engine.memory_limit(),
         is_unavailable,
         is_loading,
+        is_unconfirmed,
         is_catching_up: in_sync::is_catching_up(cluster, &view),
         is_cleaning_up: view.is_primary()
             && slots.is_empty()
