@@ -171,6 +171,7 @@ impl Engine {
     pub fn new(config: Config, threads: usize) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
         let rows = ThreadRows::new(threads);
         let (reclaim, garbage) = Reclaim::new();
+        let transactions = Transactions::new(config.cluster_enabled());
         let databases = match config.cluster_enabled() {
             true if config.has_standalone_port() => config.cluster_databases().max(config.databases()),
             true => config.cluster_databases(),
@@ -207,7 +208,7 @@ impl Engine {
             role: Role::default(),
             routing: OnceLock::new(),
             receipts: Receipts::default(),
-            transactions: Transactions::default(),
+            transactions,
             listeners,
             definitions: SavedDefinitions::default(),
             shutdown_since: Mutex::default(),

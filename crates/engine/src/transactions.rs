@@ -35,6 +35,8 @@ pub type BlockedKey = (u32, Box<[u8]>);
 /// waiters, a hold table.
 #[derive(Debug, Default)]
 pub struct Transactions {
+    /// True without cluster mode. Nothing could then end a transaction, so records in files and streams are ignored.
+    ignores_records: bool,
     /// True once this node has had a hold or a record. Until then, commands check nothing else.
     is_used: AtomicBool,
     tables: Arc<holds::HoldTables>,
@@ -61,6 +63,13 @@ pub struct Tenure {
 }
 
 impl Transactions {
+    pub(crate) fn new(is_in_cluster: bool) -> Self {
+        Self {
+            ignores_records: !is_in_cluster,
+            ..Self::default()
+        }
+    }
+
     /// Returns `false` if no key of this node has ever been held.
     #[inline(always)]
     pub fn is_used(&self) -> bool {

@@ -10,7 +10,7 @@ use holdfast_tests::bench::cpu::cpu_ns;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::server::{Options, Role, Server, copy_folder};
 use holdfast_tests::wait::{wait_for, wait_until};
 use nix::sys::signal::Signal;
 
@@ -512,6 +512,26 @@ fn a_transaction_in_doubt_prevents_flushslots() -> Result<()> {
             "-ERR A transaction over several shards holds a key",
         )],
     )
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_without_cluster_mode_serves_files_with_transactions() -> Result<()> {
+    let setup = Setup::standalone(3, 0).directive("appendonly", "yes");
+    let mut cluster = Cluster::start(setup.directive("cluster-require-full-coverage", "no"))?;
+    expect(&mut own_port(&cluster, 2)?, &[("SET a 0", "+OK")])?;
+    leave_in_doubt(&mut cluster, "announce")?;
+    expect(&mut own_port(&cluster, 2)?, &[("SAVE", "+OK")])?;
+    cluster.kill(2);
+    for appendonly in ["no", "yes"] {
+        let copy = tempfile::tempdir()?;
+        copy_folder(&cluster.data_dir(2), copy.path())?;
+        let options = Options::new().dir(copy.path());
+        let server = Server::start(Role::Subject, &options.directive("appendonly", appendonly))?;
+        expect(&mut server.connect()?, &[("INCR a", ":1")])?;
+        ensure!(appendonly == "yes" || server.log().contains("1 undecided transactions"));
+    }
+    Ok(())
 }
 
 /// Starts three shards, and returns a client whose write over two of them waits for a pause of the third.

@@ -70,7 +70,15 @@ impl Transactions {
                 .map_err(|_| format!("the aux field {RECORDS_AUX_FIELD} is invalid"))?;
             loaded.apply(record);
         }
-        if *self.records.lock() != loaded {
+        if self.ignores_records {
+            let is_prepared = |record: &&Record| matches!(record, Record::Prepared { .. });
+            if let count @ 1.. = loaded.iter().filter(is_prepared).count() {
+                tracing::warn!(
+                    "The snapshot comes from a cluster, and has {count} undecided transactions over several shards. Their \
+                     writes are not loaded, although other shards may have committed their parts"
+                );
+            }
+        } else if *self.records.lock() != loaded {
             self.change_records(|records| *records = loaded);
         }
         Ok(())
@@ -78,7 +86,9 @@ impl Transactions {
 
     /// Applies the argument of a PING in an AOF or a primary's stream. Ignores it if it is no record.
     pub(crate) fn apply(&self, argument: &[u8]) {
-        if let Some(record) = decode(argument) {
+        if !self.ignores_records
+            && let Some(record) = decode(argument)
+        {
             self.change_records(|records| records.apply(record));
         }
     }
