@@ -21,6 +21,7 @@ use holdfast_engine::registry::{Registry, Run};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::waiters::{has, is_migrating, redirection};
 use holdfast_engine::rows::RowOwner;
+use holdfast_engine::transactions::records;
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_replication::{ConfiguredRole, replica};
@@ -444,7 +445,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let mark = w.reply.mark();
     execute::run_locked(w, &caller, entry, handler, Args::new(&frame), &mut all);
     w.reply.truncate_to(mark);
-    let _nothing_to_parse = cluster.engine.transactions.load(&[]);
+    records::discard_all(w, &mut all);
     cluster.plane().set_flush_pending(false);
     cluster.engine.waits.wake(WaitReason::Cluster);
     drop(all);

@@ -516,6 +516,34 @@ fn a_transaction_in_doubt_prevents_flushslots() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_node_that_has_left_its_shard_does_not_load_its_transactions_again() -> Result<()> {
+    let setup = Setup::standalone(3, 0).directive("appendonly", "yes");
+    let mut cluster = Cluster::start(setup.directive("cluster-require-full-coverage", "no"))?;
+    let replica = cluster.add_node(&[])?;
+    cluster.meet(replica, 2)?;
+    cluster.replicate_and_wait(replica, 2)?;
+    wait_until("the replica is in sync", || {
+        Ok(cluster.cluster_info(2, "cluster_in_sync_replicas")? == "1")
+    })?;
+    leave_in_doubt(&mut cluster, "announce")?;
+    let open = |cluster: &Cluster| number(&mut own_port(cluster, replica)?, "cluster", "transactions_open");
+    wait_until("the replica has the record", || Ok(open(&cluster)? == 1))?;
+    wait_until("the replica leaves", || {
+        Ok(own_port(&cluster, replica)?.command("CLUSTER REPLICATE NO ONE")? == Reply::ok())
+    })?;
+    wait_until("the record is gone", || Ok(open(&cluster)? == 0))?;
+    own_port(&cluster, replica)?.send(&["SHUTDOWN"])?;
+    wait_until("the node has stopped", || Ok(own_port(&cluster, replica).is_err()))?;
+    cluster.restart_node(replica)?;
+    wait_until("the AOF is loaded", || {
+        Ok(number(&mut own_port(&cluster, replica)?, "persistence", "loading")? == 0)
+    })?;
+    assert_eq!(open(&cluster)?, 0);
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_server_without_cluster_mode_serves_files_with_transactions() -> Result<()> {
     let setup = Setup::standalone(3, 0).directive("appendonly", "yes");
     let mut cluster = Cluster::start(setup.directive("cluster-require-full-coverage", "no"))?;

@@ -13,8 +13,11 @@ use std::sync::atomic::Ordering;
 
 use holdfast_cluster_transactions::{OpenRecords, Record, TransactionId};
 use holdfast_resp::encode_command;
+use holdfast_storage::keyspace::Locked;
 
 use super::Transactions;
+use super::tentative::{self, Commit};
+use crate::worker::Worker;
 
 /// The name of the RDB aux field that holds the open records.
 pub const RECORDS_AUX_FIELD: &str = "holdfast-transactions";
@@ -108,6 +111,21 @@ impl Transactions {
         if self.protocol.lock().is_some() {
             self.changed.notify();
         }
+    }
+}
+
+/// Forgets all open records, and logs their end, so that the AOF does not bring them back. All stripes must be locked.
+pub fn discard_all(w: &mut Worker, locked: &mut Locked<'_>) {
+    let open = w.engine.transactions.open_records();
+    if !open.is_empty() {
+        (w.engine.transactions).change_records(|records| *records = OpenRecords::default());
+    }
+    for Record::Prepared { id, .. } | Record::Decided { id, .. } | Record::Closed(id) in open {
+        let mut commit = Commit {
+            record: Some(Record::Closed(id)),
+            ..Commit::default()
+        };
+        let _reads_no_value = tentative::commit(w, locked, &mut commit);
     }
 }
 
