@@ -41,7 +41,7 @@ pub struct Transactions {
     is_used: AtomicBool,
     tables: Arc<holds::HoldTables>,
     records: Mutex<OpenRecords>,
-    /// Rises whenever a file or a primary changes `records`.
+    /// Rises whenever a load begins, or a file or a primary changes `records`.
     generation: AtomicU64,
     /// The generation whose prepared transactions have their holds.
     restored: AtomicU64,
@@ -74,6 +74,11 @@ impl Transactions {
     #[inline(always)]
     pub fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Relaxed)
+    }
+
+    /// Makes the next [`Tenure`] differ from the present one, so that no task of this term acts in the next.
+    pub(crate) fn end_tenure(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Returns `true` if prepared transactions may lack their holds, because this node has just become a primary.

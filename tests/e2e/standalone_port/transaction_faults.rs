@@ -532,8 +532,9 @@ fn a_node_that_has_left_its_shard_does_not_load_its_transactions_again() -> Resu
         Ok(own_port(&cluster, replica)?.command("CLUSTER REPLICATE NO ONE")? == Reply::ok())
     })?;
     wait_until("the record is gone", || Ok(open(&cluster)? == 0))?;
-    own_port(&cluster, replica)?.send(&["SHUTDOWN"])?;
-    wait_until("the node has stopped", || Ok(own_port(&cluster, replica).is_err()))?;
+    // The reply waits until the AOF is written.
+    expect(&mut own_port(&cluster, replica)?, &[("FLUSHALL", "+OK")])?;
+    cluster.kill(replica);
     cluster.restart_node(replica)?;
     wait_until("the AOF is loaded", || {
         Ok(number(&mut own_port(&cluster, replica)?, "persistence", "loading")? == 0)
@@ -579,6 +580,36 @@ fn write_to_a_paused_shard() -> Result<(Cluster, Client)> {
         Ok(format!("{:?}", paused.command("CLUSTER WAITS")?).starts_with("*1"))
     })?;
     Ok((cluster, client))
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn a_waiting_commit_does_not_outlive_a_load() -> Result<()> {
+    let (cluster, mut client) = write_to_a_paused_shard()?;
+    let (coordinator, participant) = (&mut own_port(&cluster, 0)?, &mut own_port(&cluster, 2)?);
+    // This AOF has no record.
+    expect(coordinator, &[("CONFIG SET appendonly yes", "+OK")])?;
+    wait_until("the AOF is written", || {
+        Ok(cluster.server(0)?.log().contains("AOF rewrite finished"))
+    })?;
+    expect(coordinator, &[("CLIENT PAUSE 600000 WRITE", "+OK")])?;
+    expect(participant, &[("CLIENT UNPAUSE", "+OK")])?;
+    wait_until("the participant has prepared", || {
+        Ok(number(participant, "cluster", "transactions_open")? == 1)
+    })?;
+    // The load lasts long enough for the term to end.
+    expect(
+        coordinator,
+        &[
+            ("CONFIG SET key-load-delay 500000", "+OK"),
+            ("DEBUG LOADAOF", "+OK"),
+        ],
+    )?;
+    wait_until_no_transaction_is_open(&cluster)?;
+    expect(coordinator, &[("CLIENT UNPAUSE", "+OK")])?;
+    let _any_outcome = client.receive();
+    assert_eq!(coordinator.command("GETSET b 3")?, participant.command("GET a")?);
+    Ok(())
 }
 
 #[test]

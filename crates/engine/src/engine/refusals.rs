@@ -133,6 +133,9 @@ impl Engine {
     /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
         self.receipts.reset(self.steady_ms());
+        if on {
+            self.transactions.end_tenure();
+        }
         self.set_refusal(refuse::LOADING, on);
     }
 
