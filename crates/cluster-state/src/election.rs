@@ -213,6 +213,10 @@ fn contender<'m>(group: &NodeGroup, member: &'m Member) -> Option<Contender<'m>>
         }
         // The file does not record a position, for example because Redis wrote it.
         DataSource::AppendOnlyFile if member.had_all && report.position.history == 0 => Some(u64::MAX),
+        // A snapshot may be older than the member's move from another node group, whose offsets say nothing here.
+        DataSource::Snapshot if lineage.current != 0 && lineage.length(report.position).is_none() => {
+            member.had_all.then_some(0)
+        }
         // An unknown history of the primary is new. An unknown history of a replica may belong to another node group.
         DataSource::Snapshot | DataSource::AppendOnlyFile | DataSource::Memory => lineage
             .length(report.position)

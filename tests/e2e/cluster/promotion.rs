@@ -364,6 +364,32 @@ fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
 }
 
 #[test]
+fn a_snapshot_of_another_shard_does_not_win() -> Result<()> {
+    let mut other = Cluster::single(&[("appendonly", "yes")])?;
+    set(&other[0], "k", &"long ".repeat(10_000))?;
+    other[0].ok("SAVE")?;
+    other.kill(0);
+    let mut shard = start_shard(&[("replica-lag-max", "600000")])?;
+    shard[PRIMARY].ok("SAVE")?;
+    shard.stop(PRIMARY)?;
+    shard.kill(REPLICA);
+    shard.kill(PRIMARY);
+    // A replica that has come from another shard has such a file until its next save.
+    std::fs::copy(
+        other.data_dir(0).join("dump.rdb"),
+        shard.data_dir(REPLICA).join("dump.rdb"),
+    )?;
+    shard.restart_on_new_port(REPLICA)?;
+    shard.restart_on_new_port(PRIMARY)?;
+    wait_until("a node follows", || {
+        let follows = |node: &Node| anyhow::Ok(node.text(&["INFO", "replication"])?.contains("master_link_status:up"));
+        Ok(follows(&shard[PRIMARY])? || follows(&shard[REPLICA])?)
+    })?;
+    ensure!(shard.primary_of(REPLICA)? == Some(PRIMARY), "the replica has won");
+    ensure_serves(&shard[PRIMARY], "first")
+}
+
+#[test]
 fn a_primary_whose_aof_lacks_its_last_writes_waits_for_a_paused_replica() -> Result<()> {
     let mut shard = start_shard(&[
         AOF,
