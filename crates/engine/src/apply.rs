@@ -257,6 +257,7 @@ impl Applier {
         self.w.begin_batch();
         let change = Change::begin(&mut self.w, ChangeKind::Write);
         locked.exchange(twin, &mut self.w.command.effects);
+        self.w.counters.dirty += 1;
         self.w.engine.receipts.reset(self.w.steady_ms);
         change.commit(&mut self.w, &mut locked);
         drop(locked);

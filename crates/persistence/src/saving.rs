@@ -289,6 +289,15 @@ fn note_saved(persistence: &Persistence, dirty: u64) {
     persistence.engine.set_save_failed(saving.last_failed());
 }
 
+/// Schedules a save after a full sync, if snapshots are what a restart loads. The file has none of the new data, and the next
+/// save point may be an hour away.
+pub fn schedule_for_new_data(persistence: &Persistence) {
+    let config = &persistence.engine.config;
+    if !config.appendonly() && !config.save_points().is_empty() {
+        persistence.saving.scheduled.store(true, Ordering::Relaxed);
+    }
+}
+
 /// Starts a save if one is due. Runs once a second.
 pub fn cron(persistence: &Arc<Persistence>) {
     let saving = &persistence.saving;

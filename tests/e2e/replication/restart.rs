@@ -417,3 +417,19 @@ fn a_server_without_replicas_starts_without_a_history() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_replica_with_save_points_saves_the_data_of_a_full_sync() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let saving = options().dir(dir.path()).directive("save", "3600 1");
+    let primary = Server::start(Role::Subject, &options())?;
+    let replica = Server::start(Role::Subject, &saving)?;
+    primary.connect()?.command("SET k v")?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    wait_until("the data is saved", || Ok(dir.path().join("dump.rdb").exists()))?;
+    drop(replica);
+    let restarted = Server::start(Role::Subject, &saving)?;
+    assert_eq!(restarted.connect()?.command("DBSIZE")?, Reply::Integer(1));
+    Ok(())
+}

@@ -279,6 +279,7 @@ impl FullSync<'_> {
             replication.follower.set_whole(true);
         }
         self.applier.exchange(locked, twin);
+        saving::schedule_for_new_data(persistence);
         drop(claim);
         persistence.loading.note(&loaded);
         tracing::info!(
