@@ -13,6 +13,16 @@ pub struct LogHistory {
     /// The replication id and offset loaded from the RDB or AOF. They allow a partial resync if the server becomes a
     /// replica right after startup. They become invalid once the server logs a write or starts serving a replica.
     pub restored_position: Option<LogPosition>,
+    crash_position: Option<CrashPosition>,
+}
+
+/// The position that a cluster node has read from its AOF after a crash. It is good enough for an election, but not for a
+/// partial resync, so the log continues from it under a new replication ID.
+#[derive(Clone, Copy, Debug)]
+struct CrashPosition {
+    id: ReplId,
+    offset: u64,
+    new_id: ReplId,
 }
 
 impl Default for LogHistory {
@@ -21,6 +31,7 @@ impl Default for LogHistory {
         Self {
             ids: History::new(new_id()),
             restored_position: None,
+            crash_position: None,
         }
     }
 }
@@ -30,6 +41,20 @@ impl LogHistory {
     /// since, because that position no longer describes the data.
     pub fn loaded_position(&self, end: u64) -> Option<LogPosition> {
         self.restored_position.filter(|place| place.offset == end)
+    }
+
+    /// Records the approximate position of an AOF that was not closed cleanly.
+    pub(crate) fn note_crash(&mut self, id: ReplId, offset: u64) {
+        let new_id = self.ids.id();
+        self.crash_position = Some(CrashPosition { id, offset, new_id });
+    }
+
+    /// Returns the replication ID from before the crash, if the data has not changed since. The AOF must then keep that ID,
+    /// because no other node knows the new one. It must not offer it for a partial resync.
+    pub fn id_before_crash(&self, end: u64) -> Option<ReplId> {
+        self.crash_position
+            .filter(|crash| crash.offset == end && crash.new_id == self.ids.id())
+            .map(|crash| crash.id)
     }
 
     /// Returns the replication id to store in an RDB or AOF file that holds the data up to log offset `end`.

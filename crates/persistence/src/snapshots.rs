@@ -20,6 +20,7 @@ use holdfast_rdb::RdbFormat;
 use holdfast_rdb::envelope::Codec;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_replication_log::SnapshotContent;
+use holdfast_replication_log::ReplId;
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::Walker;
 use parking_lot::{Condvar, Mutex};
@@ -353,6 +354,21 @@ pub fn cut_keys<'k, T>(
     Ok(at_cut(walker, &mut locked))
 }
 
+/// Returns the replication ID of a snapshot at `offset`, or `None` if its file is to have no position.
+fn id_to_record(persistence: &Persistence, offset: u64, is_aof_base: bool) -> Option<ReplId> {
+    // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
+    // position for a partial resync. Redis 7.0.15 omits it too. A cluster also needs the position to compare copies.
+    let role = &persistence.engine.role;
+    let routing = persistence.engine.routing.get();
+    // An AOF without a position wins an election, so an unconfirmed primary must not write one.
+    let is_unconfirmed = routing.is_some_and(|routing| routing.is_unconfirmed(&routing.view()));
+    let is_known = role.is_replica() || role.has_backlog() || is_unconfirmed;
+    let history = persistence.history.lock();
+    // The position in a base is never used for a partial resync.
+    let before_crash = history.id_before_crash(offset).filter(|_| is_aof_base);
+    (is_known || (routing.is_some() && offset > 0)).then(|| before_crash.unwrap_or(history.id_at(offset)))
+}
+
 /// Writes everything that precedes the keys in a snapshot file. All stripes must be locked.
 pub fn begin_file(
     persistence: &Persistence,
@@ -393,18 +409,9 @@ pub fn begin_file(
         "used-mem",
         holdfast_base_memory::data::total().to_string().as_bytes(),
     );
-    // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
-    // position for a partial resync. Redis 7.0.15 omits it too. A cluster also needs the position to compare copies.
-    let role = &persistence.engine.role;
-    let routing = persistence.engine.routing.get();
-    // An AOF without a position wins an election, so an unconfirmed primary must not write one.
-    let is_unconfirmed = routing.is_some_and(|routing| routing.is_unconfirmed(&routing.view()));
-    let is_known = role.is_replica() || role.has_backlog() || is_unconfirmed;
-    if let Some((offset, db)) = notes
-        .place
-        .filter(|(offset, _)| is_known || (routing.is_some() && *offset > 0))
+    if let Some((offset, db)) = notes.place
+        && let Some(id) = id_to_record(persistence, offset, notes.aof_base)
     {
-        let id = persistence.history.lock().id_at(offset);
         file.aux("repl-stream-db", db.to_string().as_bytes());
         file.aux("repl-id", id.as_str().as_bytes());
         file.aux("repl-offset", offset.to_string().as_bytes());

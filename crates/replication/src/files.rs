@@ -44,8 +44,9 @@ pub fn close_aof(replication: &Replication) {
             return None;
         }
         let (offset, selected) = engine.log.cut();
-        Some(LogPosition {
-            id: persistence.history.lock().id_at(offset),
+        let history = persistence.history.lock();
+        history.id_before_crash(offset).is_none().then(|| LogPosition {
+            id: history.id_at(offset),
             offset,
             db: selected.unwrap_or(0),
         })

@@ -9,7 +9,7 @@ use holdfast_tests::cluster::{Cluster, Node, Setup};
 use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Binary, Options, Role, Server, copy_folder};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_for, wait_until};
 use nix::sys::signal::Signal;
 
 const AOF: (&str, &str) = ("appendonly", "yes");
@@ -101,6 +101,27 @@ fn wait_until_follows(node: &Node) -> Result<()> {
     })
 }
 
+/// Waits for the end of an election after which both members run, and checks that the other one follows `winner`.
+fn ensure_winner(shard: &Cluster, winner: usize) -> Result<()> {
+    let loser = wait_for("a member follows the other", || {
+        let follows = |node: &usize| {
+            let fields = shard[*node].text(&["INFO", "replication"]);
+            fields.is_ok_and(|fields| fields.contains("master_link_status:up"))
+        };
+        Ok([PRIMARY, REPLICA].into_iter().find(follows))
+    })?;
+    ensure!(loser != winner, "the other member has won");
+    Ok(())
+}
+
+fn rewrite_aof(node: &Node) -> Result<()> {
+    wait_until("a rewrite begins", || Ok(!node.call(&["BGREWRITEAOF"])?.is_error()))?;
+    wait_until("the rewrite has finished", || {
+        let fields = node.text(&["INFO", "persistence"])?;
+        Ok(fields.contains("aof_rewrite_in_progress:0") && fields.contains("aof_rewrite_scheduled:0"))
+    })
+}
+
 #[test]
 fn a_late_replica_replaces_a_primary_that_returns_empty_and_is_not_erased() -> Result<()> {
     let mut shard = start_shard(&[])?;
@@ -112,6 +133,22 @@ fn a_late_replica_replaces_a_primary_that_returns_empty_and_is_not_erased() -> R
     ensure_serves(&shard[REPLICA], "first")?;
     wait_for_field(&shard[VOTER], "cluster_lossy_failovers:1")?;
     wait_until_follows(&shard[PRIMARY])?;
+    ensure_serves(&shard[REPLICA], "first")
+}
+
+#[test]
+fn a_late_replica_keeps_its_position_through_a_crash_a_rewrite_and_a_restart() -> Result<()> {
+    let mut shard = start_shard(&[AOF])?;
+    write_without_replica(&mut shard, "1")?;
+    shard.kill(PRIMARY);
+    std::fs::remove_dir_all(shard.data_dir(PRIMARY).join("appendonlydir"))?;
+    shard.restart_on_new_port(REPLICA)?;
+    rewrite_aof(&shard[REPLICA])?;
+    shard[REPLICA].connect()?.send(&["SHUTDOWN"])?;
+    wait_until("the replica has stopped", || Ok(shard[REPLICA].connect().is_err()))?;
+    shard.restart_on_new_port(REPLICA)?;
+    shard.restart_on_new_port(PRIMARY)?;
+    ensure_winner(&shard, REPLICA)?;
     ensure_serves(&shard[REPLICA], "first")
 }
 
@@ -381,11 +418,7 @@ fn a_snapshot_of_another_shard_does_not_win() -> Result<()> {
     )?;
     shard.restart_on_new_port(REPLICA)?;
     shard.restart_on_new_port(PRIMARY)?;
-    wait_until("a node follows", || {
-        let follows = |node: &Node| anyhow::Ok(node.text(&["INFO", "replication"])?.contains("master_link_status:up"));
-        Ok(follows(&shard[PRIMARY])? || follows(&shard[REPLICA])?)
-    })?;
-    ensure!(shard.primary_of(REPLICA)? == Some(PRIMARY), "the replica has won");
+    ensure_winner(&shard, PRIMARY)?;
     ensure_serves(&shard[PRIMARY], "first")
 }
 

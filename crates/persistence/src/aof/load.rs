@@ -157,12 +157,13 @@ pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, 
     // The load removes files that this AOF does not need. A failure is final, because the kernel reports it only once.
     dir.sync().map_err(StartError::Sync)?;
     let end = load_parts(persistence, dir, None)?;
-    if let (None, Some((_, offset))) = (end.place, end.position)
+    if let (None, Some((id, offset))) = (end.place, end.position)
         && persistence.engine.routing.get().is_some()
     {
         // Continue the offsets under a new replication ID, so that the cluster can compare them.
         let _all = persistence.engine.keyspace.lock(&StripeSet::All);
         persistence.engine.log.start_at(offset);
+        persistence.history.lock().note_crash(id, offset);
     }
     Ok(end)
 }
