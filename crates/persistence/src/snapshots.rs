@@ -19,8 +19,8 @@ use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::RdbFormat;
 use holdfast_rdb::envelope::Codec;
 use holdfast_rdb::file::{Clocks, FileWriter};
-use holdfast_replication_log::SnapshotContent;
 use holdfast_replication_log::ReplId;
+use holdfast_replication_log::SnapshotContent;
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::Walker;
 use parking_lot::{Condvar, Mutex};
@@ -254,6 +254,8 @@ pub struct SnapshotPoint<'k> {
     pub file: FileWriter,
     /// Log offset of the snapshot point. The data includes all earlier changes.
     pub offset: u64,
+    /// The replication ID that the file records with `offset`, if it has a position.
+    pub recorded_id: Option<ReplId>,
     /// The database that a reader must select before it applies the log from `offset`. `None` if the log has its own
     /// SELECT before the next write.
     pub selected: Option<u32>,
@@ -329,6 +331,7 @@ pub fn cut_then<'k>(
             walker,
             file: begin_file(persistence, locked, &libraries.set, notes),
             offset,
+            recorded_id: id_to_record(persistence, offset, notes.aof_base).filter(|_| has_place),
             selected,
             libraries: libraries.set.iter().map(|library| library.code.clone()).collect(),
             definitions: persistence.engine.definitions.save(),

@@ -115,7 +115,9 @@ fn ensure_winner(shard: &Cluster, winner: usize) -> Result<()> {
 }
 
 fn rewrite_aof(node: &Node) -> Result<()> {
-    wait_until("a rewrite begins", || Ok(!node.call(&["BGREWRITEAOF"])?.is_error()))?;
+    wait_until("a rewrite begins", || {
+        Ok(!node.call(&["BGREWRITEAOF"])?.is_error())
+    })?;
     wait_until("the rewrite has finished", || {
         let fields = node.text(&["INFO", "persistence"])?;
         Ok(fields.contains("aof_rewrite_in_progress:0") && fields.contains("aof_rewrite_scheduled:0"))
@@ -144,8 +146,7 @@ fn a_late_replica_keeps_its_position_through_a_crash_a_rewrite_and_a_restart() -
     std::fs::remove_dir_all(shard.data_dir(PRIMARY).join("appendonlydir"))?;
     shard.restart_on_new_port(REPLICA)?;
     rewrite_aof(&shard[REPLICA])?;
-    shard[REPLICA].connect()?.send(&["SHUTDOWN"])?;
-    wait_until("the replica has stopped", || Ok(shard[REPLICA].connect().is_err()))?;
+    shard.terminate(REPLICA)?;
     shard.restart_on_new_port(REPLICA)?;
     shard.restart_on_new_port(PRIMARY)?;
     ensure_winner(&shard, REPLICA)?;
@@ -401,8 +402,20 @@ fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
 }
 
 #[test]
+fn a_base_of_commands_has_a_position() -> Result<()> {
+    let mut shard = start_shard(&[AOF, ("aof-use-rdb-preamble", "no")])?;
+    write_without_replica(&mut shard, "1")?;
+    shard.kill(REPLICA);
+    shard[PRIMARY].ok("FLUSHALL")?;
+    rewrite_aof(&shard[PRIMARY])?;
+    shard.restart_on_new_port(PRIMARY)?;
+    shard.restart_on_new_port(REPLICA)?;
+    ensure_winner(&shard, PRIMARY)
+}
+
+#[test]
 fn a_snapshot_of_another_shard_does_not_win() -> Result<()> {
-    let mut other = Cluster::single(&[("appendonly", "yes")])?;
+    let mut other = Cluster::one_owner(1, &[AOF])?;
     set(&other[0], "k", &"long ".repeat(10_000))?;
     other[0].ok("SAVE")?;
     other.kill(0);

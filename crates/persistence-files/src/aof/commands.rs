@@ -25,7 +25,7 @@ const ELEMENTS_PER_COMMAND: usize = 64;
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// Saves the snapshot as a sequence of commands in a new file at `path`. Otherwise works like [`crate::rdb::save`].
-/// `prelude` holds encoded commands that come before the keys, such as FUNCTION LOAD.
+/// `prelude` holds encoded commands that come before the keys, such as FUNCTION LOAD. `ending` comes after the keys.
 ///
 /// # Errors
 /// See [`SaveError`].
@@ -35,6 +35,7 @@ pub fn write_commands(
     temporary: &Path,
     mut walker: Walker<'_>,
     prelude: &[u8],
+    ending: &[u8],
     watcher: &dyn Watcher,
 ) -> Result<(), SaveError> {
     let mut failed = None;
@@ -53,6 +54,9 @@ pub fn write_commands(
             if !watcher.keys(commands.keys) {
                 failed = Some(SaveError::Cancelled);
                 return Err(std::io::Error::other("the save ended early"));
+            }
+            if progress == WalkProgress::Done {
+                commands.out.extend_from_slice(ending);
             }
             if commands.out.len() >= WRITE_BUFFER_BYTES || progress == WalkProgress::Done {
                 out.write(&commands.out)?;

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The file holds the bytes of the log, so the commands after such a line advance the offset by their size. A new line
-//! is needed only in a new file, for a new replication ID, or after commands that the file omits, such as PING.
+//! is needed only in a new file, for a new replication ID, or after commands that the file omits, such as PING. A base
+//! of commands ends with such a line.
 //!
 //! A torn write can make the position slightly wrong. It is therefore never used for a partial resync.
 
@@ -26,8 +27,13 @@ impl WrittenPosition {
             .0
             .replace((id, offset))
             .map(|(id, start)| (id, start + bytes));
-        (computed != self.0).then(|| format!("{}{id}:{offset}\r\n", PositionMark::PREFIX).into())
+        (computed != self.0).then(|| line(id, offset))
     }
+}
+
+/// Returns a `#POSITION` line with its line ending.
+pub(super) fn line(id: ReplId, offset: u64) -> Bytes {
+    format!("{}{id}:{offset}\r\n", PositionMark::PREFIX).into()
 }
 
 /// Returns the position at the end of a file whose last `#POSITION` line is `mark`.

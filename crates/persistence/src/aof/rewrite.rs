@@ -457,7 +457,18 @@ fn write_base(
     for code in &cut.libraries {
         holdfast_resp::encode_command(&mut prelude, &[b"FUNCTION", b"LOAD", code]);
     }
-    write_commands(fs, temporary, &unfinished, cut.walker, &prelude, &watcher).map_err(|e| e.to_string())?;
+    let ending = cut.recorded_id.map(|id| super::position::line(id, cut.offset));
+    let ending = ending.unwrap_or_default();
+    write_commands(
+        fs,
+        temporary,
+        &unfinished,
+        cut.walker,
+        &prelude,
+        &ending,
+        &watcher,
+    )
+    .map_err(|e| e.to_string())?;
     Ok(NewBase {
         suffix: "aof",
         segments,
