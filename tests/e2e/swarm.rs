@@ -37,6 +37,7 @@ scenarios!(kept, finds_nothing_new:
     blackout_after_copied_files,
     blocked_clients_with_skewed_clocks,
     broken_network,
+    cluster_files_in_one_server,
     empty_shard_returns_late,
     empty_source_resumes_migration,
     forgotten_aof,

@@ -9,6 +9,7 @@ use super::Argument::{self, Node, NodeAndSetting, Setting, Shard};
 use super::{StepKind, slots};
 use crate::calls::GROUP_SLOTS;
 use crate::cluster::tags;
+use crate::server::{Options, Role, Server, copy_folder};
 use crate::swarm::checks::http_status;
 use crate::swarm::findings::{Cause, Check};
 use crate::swarm::loss::{Ending, Failure};
@@ -38,6 +39,14 @@ pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     StepKind::new("undo", "backup-log-interval", Argument::None, note_undo_time).weight(4),
     // A tool asks for a snapshot with SYNC, and reads none of it for the step's time.
     StepKind::new("unread-sync", "", Node, unread_sync),
+    // A server without cluster mode starts from a copy of the node's AOF, and must serve.
+    StepKind::new(
+        "copy-without-cluster",
+        "cluster appendonly !encryption-key-file !tier-dir !appenddirname !appendfilename",
+        Node,
+        start_copy_without_cluster,
+    )
+    .weight(2),
     // The primary closes the connections of its replicas.
     StepKind::new("drop-replicas", "replicas", Shard, drop_replicas),
     StepKind::new("failover", "replicas", Shard, failover).weight(4),
@@ -175,6 +184,24 @@ fn unread_sync(run: &mut Run<'_>, step: &Step, node: usize) -> Result<bool> {
     let mut tool = run.connect(node)?;
     tool.send(&["SYNC"])?;
     std::thread::sleep(Duration::from_millis(step.ms));
+    Ok(true)
+}
+
+fn start_copy_without_cluster(run: &mut Run<'_>, _: &Step, node: usize) -> Result<bool> {
+    if !run.protection.has_aof || !are_up(run, &[node]) {
+        return Ok(false);
+    }
+    let (folder, directory) = ("appendonlydir", tempfile::tempdir()?);
+    let original = run.machines.cluster.data_dir(node).join(folder);
+    let options = Options::new()
+        .dir(directory.path())
+        .directive("appendonly", "yes");
+    // The node writes during the copy, which may therefore be unusable.
+    let started = copy_folder(&original, &directory.path().join(folder))
+        .and_then(|()| Server::start(Role::Subject, &options));
+    let Ok(server) = started else { return Ok(false) };
+    let reply = server.connect()?.command("SET copy 1")?;
+    ensure!(!reply.is_error(), "{reply:?}");
     Ok(true)
 }
 
