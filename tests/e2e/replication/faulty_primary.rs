@@ -612,3 +612,40 @@ fn a_replica_that_has_dropped_its_data_has_no_offset_and_keeps_its_file() -> Res
     assert_eq!(keys(&Server::start(Role::Subject, &options)?)?, 5);
     Ok(())
 }
+
+/// Starts a replica that has the key `old` in its files, and has dropped it for a full sync that never ends.
+fn replica_with_dropped_data(options: Options) -> Result<(Server, FakePrimary)> {
+    let primary = FakePrimary::start(|n, link, note| {
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
+        note(asked);
+        match n {
+            0 => link.send(format!("+FULLRESYNC {ID} 10\r\n$1000\r\nREDIS0009").as_bytes()),
+            _ => link.wait_for_close(),
+        }
+    })?;
+    let server = Server::start(Role::Subject, &options.directive("repl-diskless-load", "flushdb"))?;
+    let mut client = server.connect()?;
+    client.text(&["SET", "old", "data"])?;
+    client.text(&["SAVE"])?;
+    follow(&server, primary.address())?;
+    primary.wait_for_psyncs(2)?;
+    ensure!(keys(&server)? == 0);
+    Ok((server, primary))
+}
+
+#[test]
+fn a_replica_that_has_dropped_its_data_tells_sentinel_not_to_promote_it() -> Result<()> {
+    let (server, _primary) = replica_with_dropped_data(Options::new())?;
+    let priority = || info(&mut server.connect()?, "replication", "slave_priority");
+    assert_eq!(priority()?, "0");
+    let healthy = Server::start(
+        Role::Subject,
+        &Options::new().directive("repl-diskless-sync-delay", "0"),
+    )?;
+    follow(&server, healthy.address())?;
+    wait_for_link(&server)?;
+    assert_eq!(priority()?, "100");
+    Ok(())
+}

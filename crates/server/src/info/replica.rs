@@ -70,9 +70,13 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         out.extend([gauge("master_link_down_since_seconds", Seconds, ago(down))
             .help("Time since the link to the primary went down, or -1.")]);
     }
+    // Offset 0 is not enough, because Sentinel still promotes such a replica if it has no other.
+    let priority = match replication.lacks_valid_data() {
+        true => 0,
+        false => config.replica_priority(),
+    };
     out.extend([
-        gauge("slave_priority", Number, config.replica_priority())
-            .help("Priority of this replica in a Sentinel failover."),
+        gauge("slave_priority", Number, priority).help("Priority of this replica in a Sentinel failover."),
         gauge("slave_read_only", Flag, config.replica_read_only())
             .help("Whether this replica refuses writes."),
         gauge("replica_announced", Flag, config.replica_announced())
