@@ -653,3 +653,32 @@ fn a_node_that_restarts_with_an_old_view_keeps_the_keys_of_a_regained_slot() -> 
     }
     Ok(())
 }
+
+#[test]
+fn a_snapshot_that_fails_to_load_after_a_promotion_stays_on_disk() -> Result<()> {
+    let directives = [("repl-diskless-load", "disabled"), ("rdbcompression", "no")];
+    let nodes = Cluster::one_owner(2, &directives)?;
+    // The snapshot must be larger than what the replica reads ahead.
+    let value = "v".repeat(4000);
+    let writes: Vec<_> = (0..4000)
+        .map(|n| vec!["SET".to_owned(), format!("{{a}}{n}"), value.clone()])
+        .collect();
+    nodes.client().call_all(slot_of(b"a"), &writes)?;
+    let replica = &nodes[1];
+    let has_info = |text| Ok(replica.text(&["INFO"])?.contains(text));
+    replica.ok("CONFIG SET key-load-delay 100000")?;
+    nodes.replicate(1, 0)?;
+    wait_until("the load begins", || has_info("\nloading:1"))?;
+    nodes[0].ok(&format!("CLUSTER FORGET {}", replica.id()))?;
+    wait_until("the replica is a primary", || has_info("role:master"))?;
+    let spool = format!("temp-sync-{}.rdb", replica.server()?.pid());
+    std::fs::File::create(replica.dir().join(spool))?;
+    replica.ok("CONFIG SET key-load-delay 0")?;
+    wait_until("the load fails", || has_info("\nloading:0"))?;
+    assert!(
+        replica.dir().join("dump.rdb.unloaded").exists(),
+        "{}",
+        replica.log()
+    );
+    Ok(())
+}

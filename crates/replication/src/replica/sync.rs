@@ -93,7 +93,7 @@ pub fn full_sync(
         .receive(method, &mut transfer)
         .and_then(|data| sync.install(data, place));
     if let Some(spool) = sync.spool.take()
-        && replication.persistence.loading.is_discarded()
+        && sync.loading.is_some()
     {
         spool.set_aside(&unloaded_path(replication));
     }
@@ -148,7 +148,7 @@ struct FullSync<'s> {
     link: &'s PrimaryLink,
     applier: &'s mut Applier,
     options: LoadOptions,
-    /// `Some` once the old data has been dropped.
+    /// `Some` from the drop of the old data until the new data is installed.
     loading: Option<AnswersLoading<'s>>,
     /// The stored snapshot for which the old data has been dropped.
     spool: Option<Spool<'s>>,
