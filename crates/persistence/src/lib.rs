@@ -68,6 +68,11 @@ impl std::fmt::Debug for Persistence {
     }
 }
 
+/// The error of a save or rewrite while the server [lacks data](Persistence::lacks_data).
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the files may hold the last copy of the data, because a load or a full sync has not finished")]
+pub struct LacksData;
+
 /// Options for disk access, including which file system to use. Tests replace the real file system with an in-memory
 /// one.
 #[derive(Debug)]
@@ -126,6 +131,16 @@ impl Persistence {
     /// Returns `true` if the keyspace is incomplete, so that it must not replace the files.
     pub fn lacks_data(&self) -> bool {
         self.engine.is_loading() || self.loading.is_discarded()
+    }
+
+    /// Checks that a save or rewrite may replace the files. The caller must hold the snapshot's claim, because that keeps
+    /// a full sync from dropping the data after the check.
+    fn check_has_data(&self) -> Result<(), LacksData> {
+        if self.lacks_data() {
+            tracing::warn!("Refusing to save or rewrite: {LacksData}");
+            return Err(LacksData);
+        }
+        Ok(())
     }
 
     /// Returns `true` while new data is loading and the old data is still being served.

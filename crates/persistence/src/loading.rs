@@ -105,7 +105,7 @@ pub struct Loading {
 
 impl Loading {
     /// Returns `true` if the data was dropped to make room for other data, which has not been loaded. The files may
-    /// hold the last copy, so no automatic save or rewrite may replace them.
+    /// hold the last copy, so no save or rewrite may replace them.
     pub fn is_discarded(&self) -> bool {
         self.is_discarded.load(Ordering::Acquire)
     }

@@ -17,7 +17,7 @@ use holdfast_storage::snapshot::SnapshotError;
 
 use crate::directory_lock::Neighbours;
 use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, QueuePosition};
-use crate::{Persistence, lost_writes};
+use crate::{LacksData, Persistence, lost_writes};
 
 /// Minimum time between a failed save and the next automatic attempt, in seconds.
 const RETRY_DELAY_S: i64 = 5;
@@ -112,6 +112,9 @@ pub enum NotSaved {
     /// The save was cancelled by BGSAVE CANCEL, FLUSHALL or a shutdown.
     #[error("the save was cancelled")]
     Stopped,
+    /// The keyspace is incomplete.
+    #[error(transparent)]
+    LacksData(#[from] LacksData),
 }
 
 /// Returns the number of changes since the last save.
@@ -136,8 +139,9 @@ fn temporary(path: &Path) -> PathBuf {
 /// Starts a background save on its own thread and waits until its snapshot has started. The caller must hold no locks.
 ///
 /// # Errors
-/// Returns an error if the thread cannot be started or another snapshot is in progress.
+/// Returns an error if the thread cannot be started, another snapshot is in progress, or the server lacks data.
 pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Result<(), String> {
+    persistence.check_has_data().map_err(|e| e.to_string())?;
     let (cut, made) = std::sync::mpsc::sync_channel(1);
     let began = Instant::now();
     crash::spawn_job(
@@ -157,14 +161,14 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
                 .store(began.elapsed().as_secs() as i64, Ordering::Relaxed);
             match &saved {
                 Ok(()) => tracing::info!("Background saving terminated with success"),
-                Err(error @ (NotSaved::Failed(_) | NotSaved::Aborted(_))) => {
+                Err(error @ (NotSaved::Failed(_) | NotSaved::Aborted(_) | NotSaved::LacksData(_))) => {
                     tracing::warn!(error = error.to_string(), "Background saving error");
                 }
                 Err(NotSaved::Stopped) => tracing::warn!("Background saving was cancelled"),
             }
             // Only a disk failure makes the server refuse writes.
             match saved {
-                Ok(()) | Err(NotSaved::Stopped) => {}
+                Ok(()) | Err(NotSaved::Stopped | NotSaved::LacksData(_)) => {}
                 Err(NotSaved::Aborted(_)) => saving.last_failed.store(true, Ordering::Relaxed),
                 Err(NotSaved::Failed(_)) => {
                     saving.last_failed.store(true, Ordering::Relaxed);
@@ -185,6 +189,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
 /// # Errors
 /// See [`NotSaved`]. The old file is unchanged.
 pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), NotSaved> {
+    persistence.check_has_data()?;
     let saving = &persistence.saving;
     let began = Instant::now();
     saving
@@ -231,11 +236,12 @@ pub fn save_copy(persistence: &Persistence, path: &Path) -> Result<(), String> {
     saved.map(drop).map_err(|e| e.to_string())
 }
 
-/// Saves the current data while the caller holds all stripes.
+/// Saves the current data while the caller holds the claim and all stripes.
 ///
 /// # Errors
 /// Fails for the same reasons as [`save`].
 pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result<(), String> {
+    persistence.check_has_data().map_err(|e| e.to_string())?;
     let libraries = persistence.engine.scripts.libraries.get();
     let file = snapshots::begin_file(persistence, locked, &libraries, HeaderOptions::default());
     let mut places = locked_stripe_dbs(locked).into_iter();

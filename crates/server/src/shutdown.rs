@@ -352,7 +352,11 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         .persistence
         .snapshots
         .claim_when_free(Purpose::Save, QueuePosition::First);
-    let saved = saving::save(&server.persistence, &claim, || {}).map_err(|e| e.to_string());
+    let saved = match saving::save(&server.persistence, &claim, || {}) {
+        // A full sync has dropped the data since the check above.
+        Err(saving::NotSaved::LacksData(_)) => return Ok(()),
+        saved => saved.map_err(|e| e.to_string()),
+    };
     if saved.is_err() {
         tracing::warn!("Error trying to save the DB, can't exit.");
         server.replication.set_shutting_down(false);

@@ -649,3 +649,27 @@ fn a_replica_that_has_dropped_its_data_tells_sentinel_not_to_promote_it() -> Res
     assert_eq!(priority()?, "100");
     Ok(())
 }
+
+#[test]
+fn no_command_replaces_the_files_of_a_replica_that_has_dropped_its_data() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let options = |appendonly| Options::new().dir(dir.path()).directive("appendonly", appendonly);
+    let (server, _primary) = replica_with_dropped_data(options("yes"))?;
+    let mut client = server.connect()?;
+    for line in ["SAVE", "BGSAVE", "BGREWRITEAOF", "DEBUG RELOAD"] {
+        assert!(client.command(line)?.is_error(), "{line}");
+    }
+    client.text(&["CONFIG", "SET", "appendonly", "no"])?;
+    client.text(&["CONFIG", "SET", "appendonly", "yes"])?;
+    assert_eq!(info(&mut client, "persistence", "aof_rewrite_scheduled")?, "1");
+    assert_eq!(info(&mut client, "persistence", "rdb_last_bgsave_status")?, "ok");
+    assert_eq!(
+        info(&mut client, "persistence", "aof_last_bgrewrite_status")?,
+        "ok"
+    );
+    server.kill()?;
+    for appendonly in ["yes", "no"] {
+        assert!(has_old(&Server::start(Role::Subject, &options(appendonly))?)?);
+    }
+    Ok(())
+}

@@ -137,7 +137,8 @@ const NOT_ON: &str = "Unable to turn on AOF. Check server logs.";
 pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) {
     let claim = may_cut
         .then(|| persistence.snapshots.claim(Purpose::Rewrite))
-        .flatten();
+        .flatten()
+        .filter(|_| !persistence.lacks_data());
     match claim {
         Some(claim) => {
             let begun = spawn(persistence, claim);
@@ -191,6 +192,7 @@ impl Aof {
 }
 
 fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> {
+    persistence.check_has_data().map_err(|e| e.to_string())?;
     let (cut, made) = std::sync::mpsc::sync_channel(1);
     persistence
         .aof

@@ -14,7 +14,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, Merge, Scope, Spec};
 use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
 use holdfast_persistence::aof::rewrite;
-use holdfast_persistence::saving;
+use holdfast_persistence::saving::{self, NotSaved};
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_resp::Reply;
 
@@ -126,7 +126,8 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         let mut reply = Reply::new(Vec::new(), job.proto);
         match saved {
             Ok(()) => reply.ok(),
-            Err(_) => reply.error("ERR"),
+            Err(NotSaved::LacksData(error)) => reply.error(&format!("ERR {error}")),
+            Err(NotSaved::Failed(_) | NotSaved::Aborted(_) | NotSaved::Stopped) => reply.error("ERR"),
         }
         blocking::unblock(&server.engine, None, &job, reply.as_bytes());
     });
