@@ -37,6 +37,7 @@ use aof::Aof;
 use aof_backup::AofBackup;
 use history::LogHistory;
 use loading::Loading;
+use lost_writes::DroppedFiles;
 use saving::Saving;
 use snapshots::Snapshots;
 
@@ -58,6 +59,8 @@ pub struct Persistence {
     pub aof_backup: AofBackup,
     /// The load that is in progress, if any.
     pub loading: Loading,
+    /// The files that must be set aside after a promotion without data.
+    pub dropped_files: DroppedFiles,
     /// The replication history of the log. A thread that also needs the role of `Replication` locks that first.
     pub history: Mutex<LogHistory>,
 }
@@ -111,6 +114,7 @@ impl Persistence {
             aof: Aof::default(),
             aof_backup: AofBackup::default(),
             loading: Loading::default(),
+            dropped_files: DroppedFiles::default(),
             history: Mutex::default(),
         });
         persistence.loading.set_key_delay(engine.config.key_load_delay());

@@ -1,12 +1,14 @@
 //! Sets data files aside that may hold writes which the server lacks, so that no save or rewrite replaces them.
 //!
 //! A server loads either the snapshot or the append-only file, as `appendonly` says. If that setting differs from the
-//! previous run, the other file may be the newer one, or each may have writes of its own.
+//! previous run, the other file may be the newer one, or each may have writes of its own. A server also lacks the data of
+//! its files if it was promoted after it had dropped that data for a full sync.
 //!
 //! Must not know: what the files contain.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_persistence_files::aof::AofDir;
 use holdfast_persistence_files::fs::{Fs, directory_of};
@@ -16,6 +18,21 @@ use crate::{Persistence, saving};
 
 /// The number of earlier files that are kept, with the suffixes `.1`, `.2` and so on.
 pub const EARLIER_FILES: usize = 3;
+
+/// The files that hold data which a promoted replica has dropped, and that are not set aside yet.
+#[derive(Debug, Default)]
+pub struct DroppedFiles {
+    snapshot: AtomicBool,
+    aof: AtomicBool,
+}
+
+impl DroppedFiles {
+    /// Sets whether the snapshot and the append-only file must be set aside before they are next replaced.
+    pub fn set_kept(&self, on: bool) {
+        self.snapshot.store(on, Ordering::Release);
+        self.aof.store(on, Ordering::Release);
+    }
+}
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
@@ -86,29 +103,38 @@ fn keep(fs: &dyn Fs, path: &Path, link: impl FnOnce(&Path) -> io::Result<()>) ->
     Ok(kept)
 }
 
-/// Sets the files of `dir` aside, unless this process has loaded or written them. Call this before they are replaced.
+/// Sets the files of `dir` aside, unless this process has their data. Call this before they are replaced.
 ///
 /// # Errors
 /// Returns a message for the log. The caller must not replace the files then.
 pub(crate) fn keep_aof(persistence: &Persistence, dir: &AofDir) -> Result<(), String> {
     let (fs, path) = (&**dir.fs(), dir.path_prefix());
-    let is_replaceable = persistence.aof.replaceable.lock().as_ref() == Some(&path);
+    let is_dropped = persistence.dropped_files.aof.load(Ordering::Acquire);
+    let is_replaceable = !is_dropped && persistence.aof.replaceable.lock().as_ref() == Some(&path);
     if !is_replaceable && !dir.is_empty() {
         let link = |folder: &Path| {
+            persistence.engine.cold.tier.keep_base_segments()?;
             fs.create_dir(folder)?;
             dir.link_files(folder).map_err(io::Error::other)
         };
         let folder = keep(fs, &path, link)
             .map_err(|error| format!("cannot set aside the append only file that was not loaded: {error}"))?;
+        let (cause, advice) = match is_dropped {
+            true => ("is from before a full sync that did not finish", ""),
+            false => (
+                "was not loaded at startup",
+                ". To load the append only file at each start, put appendonly yes in the configuration",
+            ),
+        };
         tracing::warn!(
-            "The append only file was not loaded at startup, so it may have writes that this server lacks. It is kept \
+            "The append only file {cause}, so it may have writes that this server lacks. It is kept \
              in {}. To get keys back, start another server with a copy of that folder as its appenddirname, and MIGRATE \
-             them. Up to {EARLIER_FILES} earlier folders are kept beside it. Delete those that you do not need. To load \
-             the append only file at each start, put appendonly yes in the configuration",
+             them. Up to {EARLIER_FILES} earlier folders are kept beside it. Delete those that you do not need{advice}",
             folder.display()
         );
     }
     *persistence.aof.replaceable.lock() = Some(path);
+    persistence.dropped_files.aof.store(false, Ordering::Release);
     Ok(())
 }
 
@@ -117,10 +143,15 @@ fn marker(snapshot: &Path) -> PathBuf {
     with_suffix(snapshot, ".newer-than-aof")
 }
 
-/// Marks the snapshot if an append-only file exists that is not being written. Call this after the snapshot's point in
-/// time is chosen, and before its file is written.
-pub(crate) fn mark_snapshot(persistence: &Persistence, snapshot: &Path) -> io::Result<()> {
+/// Sets the old snapshot aside if it holds dropped data. Marks the new one if an append-only file exists that is not being
+/// written. Call this after the snapshot's point in time is chosen, and before its file is written.
+pub(crate) fn prepare_save(persistence: &Persistence, snapshot: &Path) -> io::Result<()> {
     let (fs, dir) = (&*persistence.saving.fs, directory_of(snapshot));
+    let is_dropped = &persistence.dropped_files.snapshot;
+    if is_dropped.load(Ordering::Acquire) {
+        set_snapshot_aside(fs, snapshot, "is from before a full sync that did not finish")?;
+        is_dropped.store(false, Ordering::Release);
+    }
     if persistence.aof.state() == AofState::On || !has_aof(persistence, dir).unwrap_or(true) {
         return Ok(());
     }
@@ -142,16 +173,22 @@ pub(crate) fn keep_snapshot(persistence: &Persistence) -> io::Result<()> {
     if !fs.exists(&marker(&snapshot))? {
         return Ok(());
     }
-    if fs.exists(&snapshot)? {
-        let kept = keep(fs, &snapshot, |name| fs.link(&snapshot, name))?;
+    set_snapshot_aside(fs, &snapshot, "was saved while the append only file was off")?;
+    unmark_snapshot(persistence);
+    Ok(())
+}
+
+/// Sets the snapshot aside if it exists. `cause` completes a sentence about it in the log.
+fn set_snapshot_aside(fs: &dyn Fs, snapshot: &Path, cause: &str) -> io::Result<()> {
+    if fs.exists(snapshot)? {
+        let kept = keep(fs, snapshot, |name| fs.link(snapshot, name))?;
         tracing::warn!(
-            "The snapshot was saved while the append only file was off, so it may have writes that this server has not \
+            "The snapshot {cause}, so it may have writes that this server has not \
              loaded. It is kept as {}. To get keys back, start another server with a copy of that file as its \
              dbfilename, and MIGRATE them. Up to {EARLIER_FILES} earlier files are kept beside it. Delete those that you \
              do not need",
             kept.display()
         );
     }
-    unmark_snapshot(persistence);
     Ok(())
 }

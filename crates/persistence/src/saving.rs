@@ -203,7 +203,7 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
     cut_made();
     let (walker, file, dirty) = (cut.walker, cut.file, cut.dirty);
     let watcher = Progress(persistence);
-    let saved = lost_writes::mark_snapshot(persistence, &path)
+    let saved = lost_writes::prepare_save(persistence, &path)
         .map_err(SaveError::Io)
         .and_then(|()| rdb::save(&*saving.fs, &path, &temporary(&path), walker, file, &watcher));
     match saved {
@@ -251,7 +251,7 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
         tracing::warn!("Write error saving DB on disk: {error} (file {})", path.display());
         error.to_string()
     };
-    lost_writes::mark_snapshot(persistence, &path).map_err(|error| failed(&error))?;
+    lost_writes::prepare_save(persistence, &path).map_err(|error| failed(&error))?;
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
         if writer.write_part(file).map_err(std::io::Error::other)? {
             return Ok(true);

@@ -329,7 +329,11 @@ impl Replication {
             self.disconnect_replicas();
         }
         self.divergence.clear();
-        self.persistence.loading.set_discarded(false);
+        if self.persistence.loading.is_discarded() {
+            // A primary must be able to save, but its files may hold the last copy of the data.
+            self.persistence.dropped_files.set_kept(true);
+            self.persistence.loading.set_discarded(false);
+        }
         self.persistence.aof.update_write_stop(&self.persistence);
         self.engine.note_role(false);
         self.sentinel.reset(&self.engine);

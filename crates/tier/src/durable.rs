@@ -218,6 +218,22 @@ impl Tier {
         self.disk.get().is_some_and(|disk| disk.has_retained())
     }
 
+    /// Gives the segments of the AOF's base a second name, so that a copy of that AOF still loads after a rewrite.
+    ///
+    /// # Errors
+    /// Returns the error of the file system.
+    pub fn keep_base_segments(&self) -> io::Result<()> {
+        if let Some(disk) = self.disk.get().filter(|disk| disk.has_retained()) {
+            let folder = disk.files.set_aside(&[], &disk.retained_ids())?;
+            tracing::warn!(
+                "The append only file that is set aside needs the values in {}. To load it, also copy tier-dir. \
+                 Otherwise delete that folder",
+                folder.display()
+            );
+        }
+        Ok(())
+    }
+
     /// Returns `true` if the disk is full, and a new base would free a good part of it.
     pub fn waits_for_new_base(&self) -> bool {
         self.disk.get().is_some_and(|disk| disk.waits_for_new_base())

@@ -7,7 +7,7 @@
 //! ID.segment             AofNeed::Yes
 //! ID.pending.segment     AofNeed::Maybe: the base is being replaced, and only one of the two needs it
 //! ID.temporary.segment   AofNeed::No
-//! set-aside/ID.segment   a start with another base has found it. Only the operator deletes it
+//! set-aside/ID.segment   another base needs it. Only the operator deletes it
 //! ```
 //!
 //! Must not know: what the files contain.

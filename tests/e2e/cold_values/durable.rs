@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
 use holdfast_tests::faults::Failing;
+use holdfast_tests::replication::{FakePrimary, follow};
 use holdfast_tests::server::{Binary, Options, Role, Server, copy_folder};
 use holdfast_tests::wait::{wait_for, wait_until};
 use tempfile::tempdir;
@@ -387,4 +388,32 @@ fn a_kill_at_any_file_operation_of_a_rewrite_loses_nothing() -> Result<()> {
     }
     ensure!(kills >= 15, "{kills} kills");
     Ok(())
+}
+
+#[test]
+fn an_aof_that_is_set_aside_after_a_promotion_keeps_its_segments() -> Result<()> {
+    let primary = FakePrimary::start(|n, link, note| {
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
+        note(asked);
+        match n {
+            0 => link.send(format!("+FULLRESYNC {} 10\r\n$1000\r\nREDIS0009", "a".repeat(40)).as_bytes()),
+            _ => link.wait_for_close(),
+        }
+    })?;
+    let (dir, copy) = (tempdir()?, tempdir()?);
+    let (server, mut client) = start(&all_cold(dir.path()).directive("repl-diskless-load", "flushdb"))?;
+    fill(&mut client, 0..10, 0)?;
+    rewrite(&mut client)?;
+    follow(&server, primary.address())?;
+    primary.wait_for_psyncs(2)?;
+    client.text(&["REPLICAOF", "NO", "ONE"])?;
+    wait_until("a rewrite has freed the segments", || {
+        Ok(files(&dir.path().join("tier"), ".segment")?.is_empty())
+    })?;
+    let kept = dir.path().join("appendonlydir/appendonly.aof.lost-writes");
+    copy_folder(&kept, &copy.path().join("appendonlydir")).context("the kept AOF")?;
+    copy_folder(&dir.path().join("tier"), &copy.path().join("tier"))?;
+    verify(&mut start(&all_cold(copy.path()))?.1, 0..10, 0)
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
 use holdfast_tests::replication::{Asked, FakePrimary, Link, cut_link, follow, small_rdb, wait_for_link};
 use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::server::{Options, Role, Server, copy_folder};
 use holdfast_tests::wait::wait_until;
 use nix::sys::socket::{Backlog, listen};
 
@@ -670,6 +670,31 @@ fn no_command_replaces_the_files_of_a_replica_that_has_dropped_its_data() -> Res
     server.kill()?;
     for appendonly in ["yes", "no"] {
         assert!(has_old(&Server::start(Role::Subject, &options(appendonly))?)?);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_is_promoted_without_its_data_sets_its_files_aside() -> Result<()> {
+    let with_aof = || Options::new().directive("appendonly", "yes");
+    let (server, _primary) = replica_with_dropped_data(with_aof())?;
+    let mut client = server.connect()?;
+    client.text(&["REPLICAOF", "NO", "ONE"])?;
+    // The write waits for the rewrite. Only the first save sets a file aside.
+    client.text(&["SET", "new", "data"])?;
+    client.text(&["SAVE"])?;
+    client.text(&["SAVE"])?;
+
+    let (of_snapshot, of_aof) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let kept = server.dir().join("dump.rdb.lost-writes");
+    std::fs::copy(kept, of_snapshot.path().join("dump.rdb")).context("the kept snapshot")?;
+    let kept = server.dir().join("appendonlydir/appendonly.aof.lost-writes");
+    copy_folder(&kept, &of_aof.path().join("appendonlydir"))?;
+    for dir in [of_snapshot, of_aof] {
+        assert!(has_old(&Server::start(
+            Role::Subject,
+            &with_aof().dir(dir.path())
+        )?)?);
     }
     Ok(())
 }

@@ -271,6 +271,10 @@ impl FullSync<'_> {
         let db = loaded.repl_stream_db.and_then(|db| u32::try_from(db).ok());
         replication.select_in_stream(db.unwrap_or(0));
         replication.divergence.clear();
+        if self.loading.is_some() && !persistence.loading.is_discarded() {
+            // The server was promoted during this load, and has its data after all.
+            persistence.dropped_files.set_kept(false);
+        }
         persistence.loading.set_discarded(false);
         self.loading = None;
         let is_stopped = link.is_stopped();
