@@ -99,8 +99,8 @@ fn decode(mut list: &[u8]) -> Result<(Vec<Arc<Dictionary>>, Vec<ListEntry>), Rdb
 }
 
 impl Tier {
-    /// Closes the newest segment, and syncs all that are in use. A segment is left out if that fails, or if it lacks
-    /// the configured encryption. The base must then contain its values. May wait for the disk.
+    /// Closes the newest segment, and syncs all that are in use. A segment is left out if that fails, if its file is
+    /// gone, or if it lacks the configured encryption. The base must then contain its values. May wait for the disk.
     pub fn seal(&self) -> BaseSegments {
         let Some(disk) = self.disk.get() else {
             return BaseSegments::default();
@@ -110,7 +110,11 @@ impl Tier {
             writer.close(disk);
             disk.complete_segments()
         };
-        segments.retain(|(segment, group)| group.has_whole_values() && segment.sync());
+        let is_stored = |segment: &Segment| {
+            let warn = |error: &String| tracing::warn!("{error}. The append only file gets its values");
+            check_stored(disk, segment).inspect_err(warn).is_ok()
+        };
+        segments.retain(|(segment, group)| group.has_whole_values() && is_stored(segment) && segment.sync());
         let need = disk.files.need().map(|need| need.max(AofNeed::Maybe));
         if !segments.is_empty()
             && let Err(error) = need.and_then(|need| disk.files.set_need(need))
@@ -125,15 +129,19 @@ impl Tier {
     /// of the segments that only the old base needs.
     ///
     /// # Errors
-    /// Returns the error of `install`. The segments of both bases are then kept, because either may be on disk.
-    pub fn replace_base<E>(
+    /// Fails without calling `install` if the file of a segment is gone. After an error of `install`, the segments of both
+    /// bases are kept, because either may be on disk.
+    pub fn replace_base(
         &self,
         segments: &BaseSegments,
-        install: impl FnOnce() -> Result<(), E>,
-    ) -> Result<(), E> {
+        install: impl FnOnce() -> Result<(), String>,
+    ) -> Result<(), String> {
         let (Some(disk), ids) = (self.disk.get(), segments.ids()) else {
             return install();
         };
+        for (segment, _) in &segments.0 {
+            check_stored(disk, segment)?;
+        }
         if ids.is_empty() && disk.has_retained() {
             disk.record_need(AofNeed::Maybe);
         }
@@ -238,6 +246,16 @@ impl Tier {
     pub fn waits_for_new_base(&self) -> bool {
         self.disk.get().is_some_and(|disk| disk.waits_for_new_base())
     }
+}
+
+/// Checks that the next start can open `segment`. This process can still read a file that another program has removed.
+fn check_stored(disk: &Disk, segment: &Segment) -> Result<(), String> {
+    let problem = match disk.files.stored_bytes(segment.id) {
+        Ok(bytes) if bytes >= segment.len() => return Ok(()),
+        Ok(bytes) => format!("it has {bytes} of {} bytes", segment.len()),
+        Err(error) => error.to_string(),
+    };
+    Err(format!("Segment {} in tier-dir is lost: {problem}", segment.id))
 }
 
 /// Saves the segments of a base that was not loaded. It may share the `adopted` ones, which a later rewrite would remove.

@@ -69,6 +69,8 @@ pub trait SegmentFiles: Debug + Send + Sync {
     /// Opens an existing file for reading, even if it was set aside, and makes it durable, because it may be a fresh
     /// copy. Fails if it has fewer than `min_bytes`.
     fn open(&self, id: u64, min_bytes: u64) -> io::Result<Box<dyn SegmentFile>>;
+    /// Returns the size of the file that the next start would open, in bytes.
+    fn stored_bytes(&self, id: u64) -> io::Result<u64>;
     /// Returns all files, except those that were set aside.
     fn list(&self) -> io::Result<Vec<StoredSegment>>;
     /// Records durably whether the base of the AOF needs these files.
@@ -223,6 +225,10 @@ impl SegmentFiles for Directory {
         }
         file.sync_data()?;
         Ok(DirectFile::boxed(file))
+    }
+
+    fn stored_bytes(&self, id: u64) -> io::Result<u64> {
+        Ok(fs::metadata(self.find(id)?)?.len())
     }
 
     fn list(&self) -> io::Result<Vec<StoredSegment>> {

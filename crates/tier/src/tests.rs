@@ -60,6 +60,10 @@ impl SegmentFiles for Fake {
             .ok_or(io::ErrorKind::NotFound)?;
         self.create(id)
     }
+    fn stored_bytes(&self, id: u64) -> io::Result<u64> {
+        let bytes = self.0.files.lock().get(&id).map(Vec::len);
+        Ok(bytes.ok_or(io::ErrorKind::NotFound)? as u64)
+    }
     fn list(&self) -> io::Result<Vec<StoredSegment>> {
         // No mark is stored, as if every rename had failed.
         let stored = |(id, file): (&u64, &Vec<u8>)| StoredSegment {

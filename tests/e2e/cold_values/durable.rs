@@ -417,3 +417,42 @@ fn an_aof_that_is_set_aside_after_a_promotion_keeps_its_segments() -> Result<()>
     copy_folder(&dir.path().join("tier"), &copy.path().join("tier"))?;
     verify(&mut start(&all_cold(copy.path()))?.1, 0..10, 0)
 }
+
+/// Starts a rewrite that has chosen its segments, and that runs until `rdb-key-save-delay` is reset or for ten seconds.
+fn begin_slow_rewrite(client: &mut Client, dir: &Path) -> Result<()> {
+    fill(client, 0..200, 0)?;
+    client.text(&["CONFIG", "SET", "rdb-key-save-delay", "50000"])?;
+    client.text(&["BGREWRITEAOF"])?;
+    wait_until("the segments are chosen", || {
+        Ok(dir.join("tier/needed-by-aof").exists())
+    })
+}
+
+#[test]
+fn a_rewrite_does_not_refer_to_segments_that_were_removed() -> Result<()> {
+    for is_during_rewrite in [false, true] {
+        let dir = tempdir()?;
+        let (server, mut client) = start(&all_cold(dir.path()))?;
+        if is_during_rewrite {
+            begin_slow_rewrite(&mut client, dir.path())?;
+        } else {
+            fill(&mut client, 0..200, 0)?;
+        }
+        for segment in files(&dir.path().join("tier"), ".segment")? {
+            std::fs::remove_file(segment)?;
+        }
+        if is_during_rewrite {
+            client.text(&["CONFIG", "SET", "rdb-key-save-delay", "0"])?;
+            wait_until("the rewrite fails", || {
+                Ok(
+                    ask::persistence(&mut client, "aof_last_bgrewrite_status")? == "err"
+                        && ask::persistence(&mut client, "aof_rewrite_in_progress")? == "0",
+                )
+            })?;
+        }
+        rewrite(&mut client)?;
+        server.kill()?;
+        verify(&mut start(&all_cold(dir.path()))?.1, 0..200, 0)?;
+    }
+    Ok(())
+}

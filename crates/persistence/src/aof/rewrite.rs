@@ -424,11 +424,10 @@ impl NewBase {
     /// Calls [`AofDir::finish_rewrite`].
     fn install(self, persistence: &Persistence, dir: &mut AofDir, first: u64) -> Result<(), String> {
         let finish = || dir.finish_rewrite(first, self.suffix).map_err(|e| e.to_string());
-        persistence
-            .engine
-            .cold
-            .tier
-            .replace_base(&self.segments, finish)?;
+        if let Err(error) = persistence.engine.cold.tier.replace_base(&self.segments, finish) {
+            let _mostly_gone = persistence.saving.fs.remove(&dir.temporary_base());
+            return Err(error);
+        }
         lost_writes::unmark_snapshot(persistence);
         Ok(())
     }

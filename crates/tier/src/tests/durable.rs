@@ -61,12 +61,12 @@ fn a_base_keeps_its_segments_until_another_is_certainly_in_place() {
         };
         let mut fixture = Fixture::new(settings, 200);
         let mut bases = Vec::new();
-        for result in [Ok(()), Err(())] {
+        for result in [Ok(()), Err("the disk fails".to_owned())] {
             fixture.cool_all(100);
             fixture.tier.train_early();
             fixture.cool_all(200);
             let (segments, base) = fixture.write_base(200);
-            assert_eq!(fixture.tier.replace_base(&segments, || result), result);
+            assert_eq!(fixture.tier.replace_base(&segments, || result.clone()), result);
             drop(segments);
             bases.push(base);
             (0..200).for_each(|n| fixture.set(n, n));
@@ -76,9 +76,7 @@ fn a_base_keeps_its_segments_until_another_is_certainly_in_place() {
         let usage = fixture.tier.usage();
         assert_eq!((usage.live_bytes, usage.retained_bytes), (0, usage.file_bytes));
 
-        let installed = fixture
-            .tier
-            .replace_base(&fixture.tier.seal(), || Ok::<_, ()>(()));
+        let installed = fixture.tier.replace_base(&fixture.tier.seal(), || Ok(()));
         fixture.run(false);
         assert!(installed.is_ok() && fixture.disk.files.lock().is_empty());
         let missing = fixture.after_power_loss().tier.adopt(&bases[0].0);
@@ -90,7 +88,7 @@ fn a_base_keeps_its_segments_until_another_is_certainly_in_place() {
 fn a_full_disk_asks_for_no_evictions_while_it_waits_for_a_new_base() {
     let fixture = Fixture::new(SETTINGS, 4000);
     let tier = &fixture.tier;
-    let rewrite = || tier.replace_base(&tier.seal(), || Ok::<_, ()>(())).unwrap();
+    let rewrite = || tier.replace_base(&tier.seal(), || Ok(())).unwrap();
     fixture.cool_all(4000);
     rewrite();
     assert!(tier.needs_garbage());
