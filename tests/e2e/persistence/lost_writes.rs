@@ -1,4 +1,4 @@
-//! Tests that a change of `appendonly` between two runs destroys no file that the server has not loaded.
+//! Tests that a change of `appendonly` between two runs destroys no file that is still needed.
 
 use std::fs;
 use std::path::Path;
@@ -10,6 +10,7 @@ use holdfast_tests::wait::wait_until;
 
 const KEPT_SNAPSHOT: &str = "dump.rdb.lost-writes";
 const KEPT_AOF: &str = "appendonlydir/appendonly.aof.lost-writes";
+const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
 
 fn start(dir: &Path, appendonly: &str) -> Result<Server> {
     let options = Options::new()
@@ -166,5 +167,33 @@ fn nothing_is_set_aside_if_the_aof_has_all_writes() -> Result<()> {
     let server = start(dir.path(), "yes")?;
     assert_eq!(server.connect()?.text(&["GET", "k"])?, "v");
     ensure!(!dir.path().join(KEPT_SNAPSHOT).exists() && !dir.path().join(KEPT_AOF).exists());
+    Ok(())
+}
+
+#[test]
+fn a_new_file_does_not_take_the_name_of_an_obsolete_one() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let server = start(dir.path(), "yes")?;
+    run(&server, "CONFIG SET aof-disable-auto-gc yes appendonly no")?;
+    rewrite(&server, "BGREWRITEAOF")?;
+    rewrite(&server, "CONFIG SET appendonly yes")?;
+    let manifest = fs::read_to_string(dir.path().join(MANIFEST))?;
+    assert_eq!(manifest.matches(".1.incr.aof").count(), 1, "{manifest}");
+    Ok(())
+}
+
+#[test]
+fn a_live_file_that_is_also_listed_as_obsolete_is_not_removed() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let server = start(dir.path(), "yes")?;
+    run(&server, "SET k live")?;
+    server.kill()?;
+    let manifest = fs::read_to_string(dir.path().join(MANIFEST))?;
+    fs::write(
+        dir.path().join(MANIFEST),
+        manifest + "file appendonly.aof.1.incr.aof seq 1 type h\n",
+    )?;
+    start(dir.path(), "yes")?.kill()?;
+    assert_eq!(value_in(&dir.path().join("appendonlydir"))?, "live");
     Ok(())
 }

@@ -448,12 +448,15 @@ impl AofDir {
         Ok(file)
     }
 
-    /// Picks the name and sequence number of the next incremental file, skipping names that belong to non-empty files.
+    /// Picks the name and sequence number of the next incremental file. Skips names that belong to non-empty files or that
+    /// the manifest lists as obsolete.
     fn unused_increment(&mut self) -> Result<AofPart, AofDirError> {
         loop {
             let mut part = self.manifest.next_increment(&self.filename);
             let path = self.dir.join(&part.name);
-            if !self.fs.exists(&path).map_err(at(&path))? || self.fs.is_blank(&path).map_err(at(&path))? {
+            let is_empty =
+                !self.fs.exists(&path).map_err(at(&path))? || self.fs.is_blank(&path).map_err(at(&path))?;
+            if is_empty && !self.manifest.names(&part.name) {
                 if self.unsaved {
                     // Use a temporary name until the new base file exists. After a crash, this file would be useless
                     // without that base.
@@ -606,7 +609,7 @@ impl AofDir {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);
             let path = self.dir.join(&base.name);
-            if !self.fs.exists(&path).map_err(at(&path))? {
+            if !self.fs.exists(&path).map_err(at(&path))? && !self.manifest.names(&base.name) {
                 return Ok(base);
             }
         }
@@ -638,6 +641,9 @@ impl AofDir {
             return Ok(());
         }
         let mut manifest = self.manifest.clone();
+        // A manifest from elsewhere may list a file twice.
+        let is_live = |part: &AofPart| self.manifest.parts().any(|live| live.name == part.name);
+        manifest.history.retain(|part| !is_live(part));
         manifest
             .history
             .retain(|part| match self.fs.remove(&self.dir.join(&part.name)) {
