@@ -1,5 +1,5 @@
-//! Removes temporary snapshots left by killed processes. Runs at every startup, because these files would otherwise
-//! fill the disk.
+//! Names temporary snapshots, and removes those left by killed processes. That runs at every startup, because these files
+//! would otherwise fill the disk. An operator may rescue such a file by making it the `dbfilename`, so that name is spared.
 //!
 //! Must not know: the files' contents.
 
@@ -8,6 +8,16 @@ use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
 use crate::Persistence;
+
+/// Returns the file name of this process's temporary snapshot. `prefix` is `temp`, `temp-repl` or `temp-sync`.
+pub fn temporary_name(persistence: &Persistence, prefix: &str) -> String {
+    let process = std::process::id();
+    let name = format!("{prefix}-{process}.rdb");
+    match name == persistence.engine.config.dbfilename() {
+        true => format!("{prefix}-0{process}.rdb"),
+        false => name,
+    }
+}
 
 /// Extracts the pid from the file name of a temporary Holdfast or Redis snapshot.
 fn writer_of(name: &str) -> Option<i32> {
@@ -33,7 +43,8 @@ pub fn remove(persistence: &Persistence) {
             return;
         }
     };
-    for name in names {
+    let snapshot = persistence.engine.config.dbfilename();
+    for name in names.iter().filter(|name| name.as_os_str() != snapshot.as_str()) {
         let Some(process) = writer_of(&name.to_string_lossy()) else {
             continue;
         };
@@ -44,7 +55,7 @@ pub fn remove(persistence: &Persistence) {
         if !is_own && !is_gone {
             continue;
         }
-        let path = dir.join(&name);
+        let path = dir.join(name);
         match fs.remove(&path) {
             Ok(()) => tracing::info!("Removed {}, left over from a killed process", path.display()),
             Err(error) => tracing::warn!("{} cannot be removed: {error}", path.display()),

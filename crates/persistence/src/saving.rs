@@ -17,7 +17,7 @@ use holdfast_storage::snapshot::SnapshotError;
 
 use crate::directory_lock::Neighbours;
 use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, QueuePosition};
-use crate::{LacksData, Persistence, lost_writes};
+use crate::{LacksData, Persistence, leftovers, lost_writes};
 
 /// Minimum time between a failed save and the next automatic attempt, in seconds.
 const RETRY_DELAY_S: i64 = 5;
@@ -132,8 +132,8 @@ pub fn path(persistence: &Persistence) -> PathBuf {
 }
 
 /// Returns the temporary file that is renamed to `path` when complete.
-fn temporary(path: &Path) -> PathBuf {
-    path.with_file_name(format!("temp-{}.rdb", std::process::id()))
+fn temporary(persistence: &Persistence, path: &Path) -> PathBuf {
+    path.with_file_name(leftovers::temporary_name(persistence, "temp"))
 }
 
 /// Starts a background save on its own thread and waits until its snapshot has started. The caller must hold no locks.
@@ -205,7 +205,16 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
     let watcher = Progress(persistence);
     let saved = lost_writes::prepare_save(persistence, &path)
         .map_err(SaveError::Io)
-        .and_then(|()| rdb::save(&*saving.fs, &path, &temporary(&path), walker, file, &watcher));
+        .and_then(|()| {
+            rdb::save(
+                &*saving.fs,
+                &path,
+                &temporary(persistence, &path),
+                walker,
+                file,
+                &watcher,
+            )
+        });
     match saved {
         Ok(bytes) => {
             note_saved(persistence, dirty);
@@ -232,7 +241,14 @@ pub fn save_copy(persistence: &Persistence, path: &Path) -> Result<(), String> {
         .claim_when_free(Purpose::Save, QueuePosition::Last);
     let cut = snapshots::cut(persistence, &claim, HeaderOptions::default()).map_err(|e| e.to_string())?;
     let (fs, watcher) = (&*persistence.saving.fs, Progress(persistence));
-    let saved = rdb::save(fs, path, &temporary(path), cut.walker, cut.file, &watcher);
+    let saved = rdb::save(
+        fs,
+        path,
+        &temporary(persistence, path),
+        cut.walker,
+        cut.file,
+        &watcher,
+    );
     saved.map(drop).map_err(|e| e.to_string())
 }
 
@@ -252,16 +268,22 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
         error.to_string()
     };
     lost_writes::prepare_save(persistence, &path).map_err(|error| failed(&error))?;
-    let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
-        if writer.write_part(file).map_err(std::io::Error::other)? {
-            return Ok(true);
-        }
-        let Some((stripe, db)) = places.next() else {
-            return Ok(false);
-        };
-        let written = writer.write_keys(locked.stripe_ref(stripe), db, file);
-        written.map(|()| true).map_err(std::io::Error::other)
-    });
+    let saved = rdb::save_all(
+        &*persistence.saving.fs,
+        &path,
+        &temporary(persistence, &path),
+        file,
+        |file| {
+            if writer.write_part(file).map_err(std::io::Error::other)? {
+                return Ok(true);
+            }
+            let Some((stripe, db)) = places.next() else {
+                return Ok(false);
+            };
+            let written = writer.write_keys(locked.stripe_ref(stripe), db, file);
+            written.map(|()| true).map_err(std::io::Error::other)
+        },
+    );
     saved.map_err(|error| failed(&error))?;
     note_saved(persistence, persistence.engine.totals().dirty);
     tracing::info!("DB saved on disk");
@@ -363,7 +385,10 @@ pub fn save_remaining_changes(persistence: &Persistence) {
             .claim_when_free(Purpose::Save, QueuePosition::First);
         let _logged = save(persistence, &claim, || {});
     }
-    let _mostly_none = persistence.saving.fs.remove(&temporary(&path(persistence)));
+    let _mostly_none = persistence
+        .saving
+        .fs
+        .remove(&temporary(persistence, &path(persistence)));
 }
 
 #[cfg(test)]
@@ -405,7 +430,7 @@ mod tests {
     fn unfinished_save_is_removed_at_shutdown() {
         let disk = MemoryFs::new();
         let persistence = crate::testing::persistence(Arc::new(disk.clone()), &[]);
-        let unfinished = temporary(&path(&persistence));
+        let unfinished = temporary(&persistence, &path(&persistence));
         drop(disk.create(&unfinished).expect("memory has room"));
         save_remaining_changes(&persistence);
         assert_eq!(disk.content(&unfinished), None);

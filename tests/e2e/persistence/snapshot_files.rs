@@ -408,3 +408,25 @@ fn a_dialect_is_written_where_fields_expire_and_both_are_read() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_snapshot_with_the_name_of_a_temporary_file_is_not_removed() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let options = || {
+        Options::new()
+            .dir(dir.path())
+            .directive("enable-protected-configs", "yes")
+    };
+    let server = Server::start(Role::Subject, &options())?;
+    // This name is first that of the server's own temporary file, and then that of a dead process's.
+    let name = format!("temp-{}.rdb", server.pid());
+    let mut client = server.connect()?;
+    client.text(&["CONFIG", "SET", "dbfilename", &name])?;
+    client.text(&["SET", "k", "v"])?;
+    client.text(&["SAVE"])?;
+    server.terminate()?;
+    assert!(dir.path().join(&name).exists());
+    let server = Server::start(Role::Subject, &options().directive("dbfilename", &name))?;
+    assert_eq!(server.connect()?.text(&["GET", "k"])?, "v");
+    Ok(())
+}

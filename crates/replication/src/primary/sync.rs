@@ -398,7 +398,7 @@ async fn send(
 /// Returns the absolute path of the temporary file. A relative path would break if CONFIG SET dir ran before the file
 /// is removed.
 fn temporary(replication: &Replication) -> PathBuf {
-    let name = format!("temp-repl-{}.rdb", std::process::id());
+    let name = holdfast_persistence::leftovers::temporary_name(&replication.persistence, "temp-repl");
     replication
         .persistence
         .saving

@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use holdfast_persistence::loading::{LoadError, LoadOptions, usable_bytes};
+use holdfast_persistence::{Persistence, leftovers};
 use holdfast_persistence_files::fs::Fs;
 use holdfast_persistence_files::writeback::Writeback;
 use holdfast_rdb::crc64::Crc64;
@@ -35,12 +36,13 @@ pub struct Spool<'f> {
 impl<'f> Spool<'f> {
     /// Receives the whole snapshot, and verifies its version and checksum.
     pub fn receive(
-        fs: &'f dyn Fs,
+        persistence: &'f Persistence,
         transfer: &mut Transfer<'_, '_>,
         options: &LoadOptions,
     ) -> Result<Self, LinkError> {
+        let fs = &*persistence.saving.fs;
         let dir = fs.working_dir().map_err(LinkError::Spool)?;
-        let path = dir.join(format!("temp-sync-{}.rdb", std::process::id()));
+        let path = dir.join(leftovers::temporary_name(persistence, "temp-sync"));
         let mut spool = Self { fs, path, len: 0 };
         let mut file = fs.create(&spool.path).map_err(LinkError::Spool)?;
         let (mut out, mut crc) = (Writeback::new(&mut *file, true), Crc64::new());

@@ -173,8 +173,7 @@ impl FullSync<'_> {
             LoadMethod::Swap { ceiling } => transfer.memory_ceiling = ceiling,
             LoadMethod::Flush => self.discard()?,
             LoadMethod::Spool => {
-                let spool =
-                    Spool::receive(&*self.replication.persistence.saving.fs, transfer, &self.options)?;
+                let spool = Spool::receive(&self.replication.persistence, transfer, &self.options)?;
                 if !self.replication.engine.keyspace.is_empty() {
                     spool.check_fits(&self.options)?;
                 }
