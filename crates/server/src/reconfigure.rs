@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use holdfast_config::{Config, Param, SetError, Update};
+use holdfast_persistence::aof::AofState;
+use holdfast_persistence::snapshots::Purpose;
 use tokio_util::sync::CancellationToken;
 
 use crate::commands::cluster_wide::users;
@@ -79,7 +81,7 @@ fn prepare<'a>(
     let config = &server.engine.config;
     update.refuse_unsupported()?;
     // The directory changes first, because the paths of certificates and keys can be relative to it.
-    update.prepare(&[Param::Dir], |next| change_dir(next))?;
+    update.prepare(&[Param::Dir], |next| change_dir(server, next))?;
     update.on_abort(&[Param::Dir], || {
         if let Err(error) = std::env::set_current_dir(config.dir()) {
             tracing::warn!(%error, "Failed to return to the previous working directory");
@@ -116,10 +118,17 @@ fn prepare<'a>(
 }
 
 /// Changes the working directory, where new files are created. Fails while the AOF is enabled, because all AOF files
-/// must stay in one directory.
-fn change_dir(next: &Config) -> Result<(), String> {
+/// must stay in one directory. Also fails while the old AOF may need `tier-dir`, because only a rewrite in its own directory
+/// may free its segments.
+fn change_dir(server: &Server, next: &Config) -> Result<(), String> {
     if next.appendonly() {
         return Err("the append only file is in the old directory: turn it off first".to_owned());
+    }
+    let (persistence, tier) = (&server.persistence, &server.engine.cold.tier);
+    let may_get_new_base = persistence.aof.state() != AofState::Off
+        || persistence.snapshots.running_for(&[Purpose::Rewrite]).is_some();
+    if (tier.has_disk() && may_get_new_base) || tier.is_needed_by_aof() {
+        return Err("the append only file in the old directory may need tier-dir: turn it off first, and wait for its last rewrite".to_owned());
     }
     std::env::set_current_dir(next.dir()).map_err(|error| error.to_string())
 }

@@ -456,3 +456,20 @@ fn a_rewrite_does_not_refer_to_segments_that_were_removed() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn dir_changes_only_when_the_old_aof_needs_no_segments() -> Result<()> {
+    let (dir, other) = (tempdir()?, tempdir()?);
+    let options = all_cold(dir.path()).directive("enable-protected-configs", "yes");
+    let (server, mut client) = start(&options)?;
+    fill(&mut client, 0..50, 0)?;
+    rewrite(&mut client)?;
+    let change = format!("CONFIG SET appendonly no dir {}", other.path().display());
+    assert!(client.command(&change)?.is_error());
+    client.text(&["CONFIG", "SET", "appendonly", "no"])?;
+    wait_until("the change is accepted", || {
+        Ok(!client.command(&change)?.is_error())
+    })?;
+    server.kill()?;
+    verify(&mut start(&options)?.1, 0..50, 0)
+}
