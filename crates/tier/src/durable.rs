@@ -161,6 +161,13 @@ impl Tier {
         Ok(())
     }
 
+    /// Takes back what [`Self::seal`] has recorded for the next start. Call this if the new base is given up.
+    pub fn abandon_base(&self) {
+        if let Some(disk) = self.disk.get().filter(|disk| !disk.has_retained()) {
+            disk.record_need(AofNeed::No);
+        }
+    }
+
     /// Opens the segments in the [`BaseSegments::list`] of the base that is being loaded, and returns their groups.
     ///
     /// # Errors

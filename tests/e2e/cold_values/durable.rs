@@ -473,3 +473,19 @@ fn dir_changes_only_when_the_old_aof_needs_no_segments() -> Result<()> {
     server.kill()?;
     verify(&mut start(&options)?.1, 0..50, 0)
 }
+
+#[test]
+fn a_cancelled_first_rewrite_does_not_prevent_a_start_without_the_aof() -> Result<()> {
+    let dir = tempdir()?;
+    let (server, mut client) = start(&all_cold(dir.path()))?;
+    begin_slow_rewrite(&mut client, dir.path())?;
+    client.text(&["CONFIG", "SET", "appendonly", "no"])?;
+    client.text(&["CONFIG", "SET", "rdb-key-save-delay", "0"])?;
+    client.text(&["SAVE"])?;
+    server.kill()?;
+    verify(
+        &mut start(&all_cold(dir.path()).directive("appendonly", "no"))?.1,
+        0..200,
+        0,
+    )
+}

@@ -248,7 +248,9 @@ fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -
         AofState::Off if persistence.engine.config.appendonly() => begin(persistence, claim, cut_made)
             .inspect_err(|error| persistence.aof.mark_base_missing(persistence, error)),
         AofState::Off => rewrite_while_disabled(persistence, claim, cut_made),
-        AofState::Beginning | AofState::On => rewrite(persistence, claim, cut_made),
+        AofState::Beginning | AofState::On => {
+            rewrite(persistence, claim, cut_made).inspect_err(|_| persistence.engine.cold.tier.abandon_base())
+        }
     }
 }
 
