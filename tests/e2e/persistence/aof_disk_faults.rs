@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{persistence, text};
 use holdfast_tests::client::Client;
 use holdfast_tests::datasets::fill;
-use holdfast_tests::faults::{Failing, OnSmallDisk};
+use holdfast_tests::faults::{Failing, OnSmallDisk, SmallDisk};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server, copy_folder, tool};
 use holdfast_tests::wait::wait_until;
@@ -331,5 +331,40 @@ fn file_creation_failure_prevents_shutdown() -> Result<()> {
             .contains("could not be created, and there are no save points"))
     })?;
     ensure!(text(&mut client, "EXISTS large")? == ":1");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs unshare"]
+fn a_start_without_room_to_truncate_an_encrypted_file_says_what_to_free() -> Result<()> {
+    let (disk, keys) = (SmallDisk::new(4096)?, tempfile::NamedTempFile::new()?);
+    std::fs::write(&keys, format!("first {}\n", "ab".repeat(32)))?;
+    let options = options("always")
+        .directive("encryption-key-file", &keys.path().to_string_lossy())
+        .dir(disk.path())
+        .wrapper(&disk.wrapper()?);
+    let server = Server::start(Role::Subject, &options)?;
+    // The long command begins inside a block, behind the SELECT, and loses its end.
+    server.connect()?.text(&["SET", "torn", &"x".repeat(300_000)])?;
+    server.kill()?;
+    let path = disk.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    std::fs::File::options()
+        .write(true)
+        .open(path)?
+        .set_len(200_000)?;
+    disk.fill()?;
+
+    let mut server = Server::launch(Role::Subject, &options)?;
+    wait_until("the server exits", || {
+        Ok(!server.is_running()? && server.log().contains("Fatal error"))
+    })?;
+    assert!(
+        server.log().contains("free at least 200000 bytes"),
+        "{}",
+        server.log()
+    );
+    disk.free()?;
+    let server = Server::start(Role::Subject, &options)?;
+    assert!(accepts_writes(&mut server.connect()?)?);
     Ok(())
 }

@@ -88,6 +88,19 @@ pub enum StartError {
         "the append only file cannot be synced: {0}. Repair the disk. If the file was just copied, copy it again"
     )]
     Sync(AofDirError),
+    /// The disk has no room for the copy that truncates an encrypted file.
+    #[error(
+        "the incomplete command at the end of {path} cannot be removed: {error}. If the file is encrypted, it must be \
+         copied for that. No data is lost: free at least {bytes} bytes on its disk, and start again"
+    )]
+    NoRoomToTruncate {
+        /// Path of the last file of the AOF.
+        path: PathBuf,
+        /// Size of that file.
+        bytes: u64,
+        /// The error of the file system.
+        error: io::Error,
+    },
     /// A snapshot that is newer than the AOF could not be set aside.
     #[error(
         "{0} may have writes that the append only file lacks, and cannot be set aside: {1}. Move it to another directory"
@@ -285,7 +298,8 @@ pub fn load_parts(
                      aof-load-truncated is enabled. Truncating it at byte {valid_up_to}.",
                     path.display()
                 );
-                fs.truncate(path, valid_up_to).map_err(|e| io_error(path, e))?;
+                fs.truncate(path, valid_up_to)
+                    .map_err(|e| truncate_error(dir, path, e))?;
                 loader.last_annotation = None;
                 loader.applier.discard_transaction();
             }
@@ -360,7 +374,22 @@ fn truncate_tail(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErr
             );
             Ok(())
         }
-        cut => cut.map_err(|e| io_error(&path, e)),
+        cut => cut.map_err(|e| truncate_error(dir, &path, e)),
+    }
+}
+
+fn truncate_error(dir: &AofDir, path: &Path, error: io::Error) -> StartError {
+    let is_full = matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    );
+    match dir.fs().len(path) {
+        Ok(bytes) if is_full => StartError::NoRoomToTruncate {
+            path: path.to_owned(),
+            bytes,
+            error,
+        },
+        Ok(_) | Err(_) => io_error(path, error),
     }
 }
 
