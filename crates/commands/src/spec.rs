@@ -203,7 +203,7 @@ bit_set! {
         DEBUG_GUARD = 41, "";
         /// `enable-module-command` decides who may run this administrative command.
         MODULE_GUARD = 42, "";
-        /// Allowed while a restore is incomplete, because an operator needs it to inspect or abandon the restore.
+        /// Allowed while a restore is incomplete, because an operator needs it to inspect the restore.
         ALLOW_RESTORING = 43, "";
         /// An earlier ASKING stays in effect for the next command.
         KEEPS_ASKING = 44, "";

@@ -78,7 +78,7 @@ impl RestoreTarget {
             Some(_) => {
                 return Err(failed(
                     "the target holds an incomplete restore of another backup; find its name with 'FUNCTION LIST \
-                     WITHCODE' and pass it to --name, or empty the target with FLUSHALL, HF.BACKUP ACCESS and FUNCTION FLUSH",
+                     WITHCODE' and pass it to --name, or empty the target with HF.BACKUP ACCESS, FLUSHALL and FUNCTION FLUSH",
                 ));
             }
             None => {}

@@ -44,7 +44,7 @@ pub(crate) const FLUSHALL: Command = Command {
         name: "flushall",
         arity: -1,
         scope: Scope::AnyPrimary,
-        flags: flags!(Flags: WRITE, ALL_STRIPES, ALLOW_RESTORING),
+        flags: flags!(Flags: WRITE, ALL_STRIPES),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         databases: DatabaseArgs::All,
         group: CommandGroup::Server,

@@ -67,7 +67,7 @@ pub enum WaitingWrites {
 pub const RESTORE_MARKER: &str = "holdfast_restore_incomplete";
 /// The error reply for commands that use keys while a restore is incomplete.
 const RESTORING: &str = "LOADING A restore is incomplete. Wait for 'holdfast restore', or run it again if it was \
-    interrupted. To abandon it, run FLUSHALL on each primary, and then HF.BACKUP ACCESS and FUNCTION FLUSH.";
+    interrupted. To abandon it, run HF.BACKUP ACCESS and FLUSHALL on each primary, and then FUNCTION FLUSH.";
 /// The error reply of a primary that has lost its data. The reply must make Sentinel start a failover. LOADING and
 /// MASTERDOWN cannot be used, because Sentinel treats them as signs of a healthy server.
 pub const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
@@ -371,7 +371,7 @@ fn is_refused_during_restore(entry: &CommandEntry, session: Option<&Session>) ->
     needs_data && session.importing.is_none() && !session.client.has_flag(flag::RESTORE_ACCESS)
 }
 
-/// Returns `true` if the command may use keys or remove the marker, unless an operator needs it to inspect or abandon a restore.
+/// Returns `true` if the command may use keys or remove the marker, unless an operator needs it to inspect a restore.
 fn needs_complete_data(entry: &CommandEntry) -> bool {
     if entry.spec.group == CommandGroup::Scripting {
         return observe::runs_script(entry) || entry.is(Flags::WRITE);

@@ -230,6 +230,21 @@ fn restore_is_incomplete_until_the_replicas_have_the_keys() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn only_a_connection_with_access_abandons_a_restore() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
+    let primaries = [nodes[0].server()?, nodes[1].server()?];
+    run(primaries[0], &["HF.BACKUP ACCESS", SET_MARKER, "SET b 1"])?;
+    for primary in primaries {
+        wait_for_reply(primary, "INFO persistence", "restore_incomplete:1")?;
+        assert_has(&reply(primary, "FLUSHALL")?, INCOMPLETE);
+        run(primary, &["HF.BACKUP ACCESS", "FLUSHALL"])?;
+    }
+    run(primaries[1], &["HF.BACKUP ACCESS", "FUNCTION FLUSH"])?;
+    wait_for_reply(primaries[0], "EXISTS b", ":0")
+}
+
 /// Restores 16 databases through the standalone port of a replica, and backs them up through it again.
 fn restore_through_a_standalone_port(primaries: usize) -> Result<()> {
     let ((_first, path), (_second, second_path)) = (directory()?, directory()?);

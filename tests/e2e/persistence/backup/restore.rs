@@ -158,6 +158,9 @@ fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
     for line in ["GET k", "SET k v", "SCAN 0", "EVAL return(1) 0", "FCALL f 0"] {
         assert_has(&reply(&target, line)?, INCOMPLETE);
     }
+    for line in ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"] {
+        assert_has(&reply(&target, line)?, INCOMPLETE);
+    }
     assert_eq!(reply(&target, "DBSIZE")?, ":1", "no client consumed the list");
     run(&target, &["ACL SETUSER app on nopass ~* +@all -@admin"])?;
     let mut client = target.connect()?;
@@ -189,8 +192,8 @@ fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
         &[
             "PING",
             "FUNCTION LIST",
-            "FLUSHALL",
             "HF.BACKUP ACCESS",
+            "FLUSHALL",
             "FUNCTION FLUSH",
         ],
     )?;
