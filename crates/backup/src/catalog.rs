@@ -266,7 +266,7 @@ pub fn delete(store: &dyn BackupStore, name: &str) -> Result<()> {
 ///   replace all older ones.
 /// - The `keep` newest empty backups.
 /// - The log after the oldest of these, and the backups that end its gaps.
-///   Empty backups count only while there are fewer than `keep` others.
+///   Empty backups do not count here, because the log or such a backup may be the only copy of lost keys.
 ///
 /// A backup with a missing or truncated file is not counted, and is deleted once `keep` newer ones are intact.
 pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Result<()> {
@@ -316,9 +316,9 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
         tracing::info!(name, "Deleted an old backup");
         times.remove(name);
     }
-    let oldest = times.values().find(|(_, has_keys)| *has_keys || with_keys < keep);
+    let oldest = times.values().find(|(_, has_keys)| *has_keys);
     // A manifest may be unreadable only for a moment, and its log must then stay.
-    let Some(&(time, _)) = oldest.filter(|_| may_prune_log && with_keys.max(empty) >= keep) else {
+    let Some(&(time, _)) = oldest.filter(|_| may_prune_log && with_keys >= keep) else {
         return Ok(());
     };
     for (name, _) in gap_backups.iter().filter(|(_, taken)| *taken < time) {

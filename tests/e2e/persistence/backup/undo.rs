@@ -247,6 +247,22 @@ fn only_regular_backups_delete_old_backups_and_their_log() -> Result<()> {
 }
 
 #[test]
+fn empty_backups_do_not_delete_the_only_backup_with_keys() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let source = start(&[("backup-destination", &path)])?;
+    run(&source, &["MSET a 1 b 2", "CONFIG SET backup-log-interval 1"])?;
+    wait_for_log_status(&source, "ok")?;
+    archived(&[&source])?;
+    source.kill()?;
+    let source = start_archiving(&archiving(&path).directive("backup-keep", "2"))?;
+    back_up(&source)?;
+    back_up(&source)?;
+    restore(&path, &source, &[])?;
+    assert_eq!(reply(&source, "DBSIZE")?, ":2");
+    Ok(())
+}
+
+#[test]
 fn a_detached_replica_does_not_take_over_the_archive() -> Result<()> {
     let (_dir, path) = directory()?;
     let primary = start_archiving(&archiving(&path).directive("repl-diskless-sync-delay", "0"))?;
