@@ -7,6 +7,7 @@
 //! scan        the snapshot behind that file          link      a tool's connection to a server
 //! restore     `holdfast restore`                     marker    marks an incomplete restore
 //! archive     the log between backups (ADR 0082)     tool      `holdfast backup`
+//! lineage     tells apart the servers of one store
 //! ```
 //!
 //! Must not know: command handlers, how nodes agree.
@@ -20,6 +21,7 @@ mod error;
 mod file;
 mod jobs;
 mod joint_cut;
+mod lineage;
 mod link;
 mod marker;
 mod part;

@@ -55,7 +55,7 @@ pub struct RestoreTool {
     /// Accept a state from over a minute before --until, if the shards have no later one in common.
     #[arg(long, requires = "until")]
     allow_earlier: bool,
-    /// The replication ID of the server to restore, if two were primaries at that time.
+    /// The replication ID of the server to restore, if several were primaries at that time.
     #[arg(long, value_name = "ID", requires = "until")]
     history: Option<String>,
     /// Put only the keys that match this pattern back, into a target that keeps serving. May be repeated.

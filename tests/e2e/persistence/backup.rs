@@ -3,6 +3,7 @@
 mod cluster;
 mod memory;
 mod restore;
+mod rivals;
 mod s3;
 mod single;
 pub(crate) mod support;

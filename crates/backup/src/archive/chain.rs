@@ -17,12 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use super::segment::{SegmentName, StoredSegment};
 use crate::catalog::{BackupManifest, format_time};
-use crate::error::{Result, failed};
+use crate::lineage::Lineage;
 
 /// If a failover has lost the writes of a longer period, they can be restored, because clients have relied on them.
 const MAX_IGNORED_TAIL_MS: i64 = 60_000;
-/// Outside a cluster, a primary that archives for this long after a replica's promotion may not have been replaced.
-const MAX_HANDOVER_MS: i64 = 2000;
 
 /// The position in a shard's log at which a replay starts.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -90,47 +88,26 @@ pub fn of_shard(
     Some(follow(base, own, until_ms))
 }
 
-/// Keeps only the primary whose replication ID starts like `choice`, if two accepted writes at `until_ms`. Leases prevent
-/// that in a cluster.
-pub fn choose_primary(segments: &mut Vec<StoredSegment>, until_ms: i64, choice: Option<&str>) -> Result<()> {
-    let names: Vec<_> = segments
-        .iter()
-        .map(|segment| segment.name)
-        .filter(|name| name.shard == 0 && !name.is_copy)
-        .collect();
-    let mut periods = BTreeMap::new();
-    for name in &names {
-        let (start_ms, end_ms, _) =
-            periods
-                .entry(name.history)
-                .or_insert((name.start_ms, name.end_ms, name.parent));
-        (*start_ms, *end_ms) = (name.start_ms.min(*start_ms), name.end_ms.max(*end_ms));
-    }
-    let was_primary = |history| {
-        periods
-            .get(&history)
-            .is_some_and(|(start_ms, end_ms, _)| (*start_ms..=*end_ms).contains(&until_ms))
-    };
-    let is_chosen =
-        |history: u64| choice.is_some_and(|choice| choice.starts_with(&format!("{history:016x}")));
-    for (&child, &(start_ms, _, parent)) in periods.iter().filter(|(_, (start_ms, ..))| *start_ms <= until_ms)
-    {
-        let is_rival = |name: &SegmentName| {
-            let tolerated_ms = if name.end > name.start { 0 } else { MAX_HANDOVER_MS };
-            name.history == parent && name.end_ms > start_ms + tolerated_ms
-        };
-        if is_chosen(parent) {
-            segments.retain(|segment| segment.name.history != child);
-        } else if was_primary(parent) && was_primary(child) && names.iter().any(is_rival) && !is_chosen(child)
-        {
-            return Err(failed(format!(
-                "two servers were primaries at that time. Pass --history {parent:016x} for the old one, or --history \
-                 {child:016x} for the replica that was promoted at {}",
-                format_time(start_ms)
-            )));
-        }
-    }
-    Ok(())
+/// Returns the chain to the data of history `id` at `until_ms`, or `None` if that data does not descend from the backup.
+/// `lineage` must know `segments`.
+pub fn of_history(
+    manifest: &BackupManifest,
+    mut segments: Vec<StoredSegment>,
+    lineage: &Lineage,
+    id: u64,
+    until_ms: i64,
+) -> Option<Chain> {
+    let (base, head) = (manifest.file_of(0)?.log?, lineage.ancestor_at(id, until_ms)?);
+    let ancestry: BTreeMap<_, _> = lineage.ancestry(id).collect();
+    segments.retain(|segment| segment.name.shard == 0 && ancestry.contains_key(&segment.name.history));
+    let histories = Histories::new(&mut segments);
+    let path = histories.lineage(histories.successor(head, until_ms), &base);
+    let path = path.or_else(|| histories.lineage(head, &base))?;
+    let mut chain = histories.join(base, &path, until_ms);
+    // The later segments of an ancestor belong to another server.
+    segments.retain(|segment| segment.name.start <= ancestry[&segment.name.history]);
+    chain.note_resumption(&segments);
+    Some(chain)
 }
 
 /// Returns the last position at which a shard was empty before it got slots.
@@ -156,15 +133,7 @@ fn empty_base(segments: &[StoredSegment], backup_ms: i64) -> Option<LogBase> {
 }
 
 fn follow(base: LogBase, mut segments: Vec<StoredSegment>, until_ms: i64) -> Chain {
-    segments.sort_by_key(|segment| (segment.name.start, segment.name.end, segment.name.end_ms));
-    let mut histories = Histories(BTreeMap::new());
-    for segment in &segments {
-        histories
-            .0
-            .entry(segment.name.history)
-            .or_default()
-            .push(*segment);
-    }
+    let mut histories = Histories::new(&mut segments);
     let detached: Vec<_> = histories
         .starts()
         .filter(|start| histories.is_detached(start, &base, until_ms))
@@ -189,15 +158,20 @@ fn follow(base: LogBase, mut segments: Vec<StoredSegment>, until_ms: i64) -> Cha
             best = chain;
         }
     }
-    let starts = segments
-        .iter()
-        .filter(|segment| !segment.name.is_copy)
-        .map(|segment| segment.name.start_ms);
-    best.resumes_ms = starts.filter(|start_ms| *start_ms > best.end_ms()).min();
+    best.note_resumption(&segments);
     best
 }
 
 impl Histories {
+    fn new(segments: &mut [StoredSegment]) -> Self {
+        segments.sort_by_key(|segment| (segment.name.start, segment.name.end, segment.name.end_ms));
+        let mut histories = BTreeMap::<_, Vec<_>>::new();
+        for segment in segments {
+            histories.entry(segment.name.history).or_default().push(*segment);
+        }
+        Self(histories)
+    }
+
     fn all(&self, history: u64) -> &[StoredSegment] {
         self.0.get(&history).map_or(&[], Vec::as_slice)
     }
@@ -347,6 +321,12 @@ impl Chain {
                 && segment.name.end_ms >= until_ms
                 && replaced_ms.is_none_or(|ms| ms > until_ms);
         }
+    }
+
+    fn note_resumption(&mut self, segments: &[StoredSegment]) {
+        let originals = segments.iter().filter(|segment| !segment.name.is_copy);
+        let starts = originals.map(|segment| segment.name.start_ms);
+        self.resumes_ms = starts.filter(|start_ms| *start_ms > self.end_ms()).min();
     }
 
     pub fn end(&self) -> u64 {

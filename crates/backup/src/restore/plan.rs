@@ -10,6 +10,7 @@ use crate::archive::chain::{self, Chain};
 use crate::archive::segment::{self, Definitions, Mark};
 use crate::catalog::{self, BackupFile, BackupManifest, format_time};
 use crate::error::{Result, failed};
+use crate::lineage::Lineage;
 use crate::store::BackupStore;
 use crate::tool::{Source, readable_manifest, report};
 
@@ -34,6 +35,9 @@ pub fn choose_backup(
     history: Option<&str>,
     until_ms: i64,
 ) -> Result<(BackupManifest, Vec<Chain>)> {
+    // The chosen server may have restarted since, so its present ID appears only in later segments.
+    let (last_ms, mut lineage) = (history.map_or(until_ms, |_| i64::MAX), Lineage::default());
+    lineage.add_segments(&segment::list(store, until_ms..=last_ms, Some(0))?);
     let (mut newest, mut tried) = (None, 0);
     for found in catalog::names(store)?
         .iter()
@@ -44,9 +48,18 @@ pub fn choose_backup(
         let Some(manifest) = readable_manifest(store, found).filter(is_earlier) else {
             continue;
         };
-        let mut segments = segment::list(store, manifest.time * 1000..=until_ms, None)?;
-        chain::choose_primary(&mut segments, until_ms, history)?;
-        let chains = chain::of_all_shards(&manifest, &segments, until_ms);
+        let segments = segment::list(store, manifest.time * 1000..=until_ms, None)?;
+        lineage.add_segments(&segments);
+        let chains = if let Some(choice) = history {
+            let id = lineage.find(choice, until_ms)?;
+            match chain::of_history(&manifest, segments, &lineage, id, until_ms) {
+                Some(chain) => vec![chain],
+                None => continue,
+            }
+        } else {
+            lineage.check_one_primary(until_ms)?;
+            chain::of_all_shards(&manifest, &segments, until_ms)
+        };
         if !chains.iter().any(Chain::has_gap) {
             return Ok((manifest, chains));
         }
@@ -57,8 +70,9 @@ pub fn choose_backup(
         }
     }
     newest.ok_or_else(|| {
+        let of_history = history.map(|choice| format!(" of history {choice}")).unwrap_or_default();
         failed(format!(
-            "no suitable backup was taken before {} with backup-log-interval set on all nodes; see 'holdfast backup list'",
+            "no suitable backup{of_history} was taken before {} with backup-log-interval set on all nodes; see 'holdfast backup list'",
             format_time(until_ms)
         ))
     })

@@ -8,13 +8,13 @@ use holdfast_tests::wait::wait_until;
 
 use super::support::*;
 
-fn archiving(path: &str) -> Options {
+pub(super) fn archiving(path: &str) -> Options {
     Options::new()
         .directive("backup-destination", path)
         .directive("backup-log-interval", "1")
 }
 
-fn start_archiving(options: &Options) -> Result<Server> {
+pub(super) fn start_archiving(options: &Options) -> Result<Server> {
     let server = Server::start(Role::Subject, options)?;
     wait_for_log_status(&server, "ok")?;
     Ok(server)
