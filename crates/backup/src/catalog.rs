@@ -1,26 +1,21 @@
-//! The backups in a store: their names, their manifests, and retention.
+//! The backups in a store: their names and their manifests.
 //!
 //! A backup is complete if it has a manifest. The manifest is therefore written last and deleted first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use holdfast_cluster_state::SlotSet;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::chain::LogBase;
-use crate::archive::segment;
 use crate::error::{Result, failed};
+use crate::lineage::Origin;
 use crate::store::BackupStore;
 
 const MANIFEST: &str = "manifest.json";
-/// Length of the UTC date at the start of a backup's name.
-const DATE_LEN: usize = 8;
 const FORMAT: u32 = 1;
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
-/// A backup folder that has no manifest is deleted once it is this old, in ms. A newer folder is kept, because its
-/// backup may still be running.
-const ABANDONED_AFTER_MS: i64 = 24 * 3600 * 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BackupManifest {
@@ -34,6 +29,7 @@ pub struct BackupManifest {
     /// True if the log archive has requested the backup. It may follow a loss of data, so it displaces no other backup.
     #[serde(default)]
     pub ends_gap: bool,
+    pub origin: Option<Origin>,
     pub files: Vec<BackupFile>,
 }
 
@@ -72,6 +68,7 @@ impl BackupManifest {
             server_version: holdfast_engine::VERSION.to_owned(),
             files,
             ends_gap: false,
+            origin: None,
         })
     }
 
@@ -133,6 +130,10 @@ impl BackupManifest {
         self.files
             .iter()
             .try_fold(0, |latest, file| Some(file.log?.time_ms.max(latest)))
+    }
+
+    pub fn history(&self) -> Option<u64> {
+        self.origin.map(|origin| origin.history.id)
     }
 
     pub fn file_of(&self, shard: u64) -> Option<&BackupFile> {
@@ -257,72 +258,4 @@ pub fn delete(store: &dyn BackupStore, name: &str) -> Result<()> {
     let mut files = store.files(name)?;
     files.sort_by_key(|(file, _)| file != MANIFEST);
     files.iter().try_for_each(|(file, _)| store.delete(name, file))
-}
-
-/// Deletes old backups, up to and including `latest`. Keeps these:
-///
-/// - The `keep` newest backups with keys.
-/// - The first backup with keys of each of the last `keep` days that have one. A burst of backups therefore cannot
-///   replace all older ones.
-/// - The `keep` newest empty backups.
-/// - The log after the oldest of these, and the backups that end its gaps.
-///   Empty backups do not count here, because the log or such a backup may be the only copy of lost keys.
-///
-/// A backup with a missing or truncated file is not counted, and is deleted once `keep` newer ones are intact.
-pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Result<()> {
-    let abandoned = new_name(latest.time * 1000 - ABANDONED_AFTER_MS)?;
-    let (mut empty, mut with_keys) = (0, 0);
-    let (mut obsolete, mut first_by_day) = (Vec::new(), BTreeMap::new());
-    let mut gap_backups = Vec::new();
-    let (mut times, mut may_prune_log) = (BTreeMap::new(), true);
-    for name in names(store)?.into_iter().filter(|name| *name <= latest.name) {
-        let is_obsolete = match BackupManifest::read(store, &name) {
-            Ok(Some(manifest)) if manifest.ends_gap => {
-                gap_backups.push((name.clone(), manifest.time));
-                false
-            }
-            Ok(Some(manifest)) => {
-                times.insert(name.clone(), (manifest.time, manifest.keys() > 0));
-                let count = if manifest.keys() == 0 {
-                    &mut empty
-                } else {
-                    &mut with_keys
-                };
-                let has_enough = *count >= keep;
-                if manifest.check_sizes(store).is_ok() {
-                    *count += 1;
-                    if manifest.keys() > 0 {
-                        first_by_day.insert(name[..DATE_LEN].to_owned(), name.clone());
-                    }
-                }
-                has_enough
-            }
-            Ok(None) => name < abandoned,
-            Err(error) => {
-                tracing::warn!(%error, "Keeping a backup whose manifest cannot be read");
-                // Its log is not needed if the backup would be obsolete anyway.
-                let newer_days = first_by_day
-                    .keys()
-                    .filter(|day: &&String| day[..] > name[..DATE_LEN]);
-                may_prune_log &= newer_days.count() as u64 >= keep;
-                false
-            }
-        };
-        obsolete.extend(is_obsolete.then_some(name));
-    }
-    let daily: BTreeSet<_> = first_by_day.values().rev().take(keep as usize).collect();
-    for name in obsolete.iter().filter(|name| !daily.contains(name)) {
-        delete(store, name)?;
-        tracing::info!(name, "Deleted an old backup");
-        times.remove(name);
-    }
-    let oldest = times.values().find(|(_, has_keys)| *has_keys);
-    // A manifest may be unreadable only for a moment, and its log must then stay.
-    let Some(&(time, _)) = oldest.filter(|_| may_prune_log && with_keys >= keep) else {
-        return Ok(());
-    };
-    for (name, _) in gap_backups.iter().filter(|(_, taken)| *taken < time) {
-        delete(store, name)?;
-    }
-    segment::prune(store, time * 1000)
 }

@@ -11,6 +11,7 @@ use holdfast_engine::Engine;
 use crate::catalog::{self, BackupFile, BackupManifest};
 use crate::error::{BackupError, Result, failed, transient};
 use crate::joint_cut::Stage;
+use crate::lineage::{Origin, OwnHistory};
 use crate::part::{BackupNodes, PartReport, PartRequest, PartRunner};
 use crate::progress::{BackupCounts, JobControl};
 use crate::store::BackupStore;
@@ -29,6 +30,7 @@ pub struct BackupCoordinator<'a> {
     /// The start of the backup, in Unix seconds.
     pub time: i64,
     pub ends_gap: bool,
+    pub history: &'a OwnHistory,
 }
 
 struct BackupParticipant {
@@ -53,7 +55,10 @@ impl BackupCoordinator<'_> {
 
     fn attempt(&self) -> Result<BackupManifest> {
         let mut nodes = participants(&self.local.replication.engine)?;
-        let outcome = self.collect(&mut nodes).and_then(|files| self.commit(files));
+        let origin = self.history.observe(&self.local.replication);
+        let outcome = self
+            .collect(&mut nodes)
+            .and_then(|files| self.commit(files, origin));
         if outcome.is_err() {
             let _best_effort = self.ask_all(&mut nodes, |file| PartRequest::Abort { file });
             if let Err(error) = catalog::delete(self.store, self.name) {
@@ -100,7 +105,7 @@ impl BackupCoordinator<'_> {
         Ok(())
     }
 
-    fn commit(&self, files: Vec<BackupFile>) -> Result<BackupManifest> {
+    fn commit(&self, files: Vec<BackupFile>, origin: Origin) -> Result<BackupManifest> {
         let mut manifest = BackupManifest::new(self.name, self.time, files)
             .map_err(|error| transient(error).about("slots moved during the backup"))?;
         manifest
@@ -108,6 +113,7 @@ impl BackupCoordinator<'_> {
             .map_err(|error| failed(format!("{error}; all nodes must share one backup-destination")))?;
         self.control.check()?;
         manifest.ends_gap = self.ends_gap;
+        manifest.origin = Some(origin);
         manifest.write(self.store)?;
         Ok(manifest)
     }

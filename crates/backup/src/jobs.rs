@@ -14,9 +14,11 @@ use crate::catalog::{self, BackupManifest};
 use crate::coordinator::BackupCoordinator;
 use crate::error::{Result, failed};
 use crate::file::BackupFolder;
+use crate::lineage::{Lineage, OwnHistory};
 use crate::part::{BackupNodes, PartReport, PartRequest, PartRunner};
 use crate::progress::{BackupCounts, JobControl};
-use crate::store;
+use crate::retention;
+use crate::store::{self, BackupStore};
 
 /// Maximum time between a failed scheduled backup and the next attempt, in seconds.
 const RETRY_DELAY_S: i64 = 60;
@@ -60,6 +62,7 @@ pub struct Backups {
     nodes: OnceLock<Box<dyn BackupNodes>>,
     /// The archive of the log.
     pub archiver: Arc<Archiver>,
+    history: OwnHistory,
     state: Mutex<BackupState>,
     /// Counts the running HF.BACKUP LIST commands. Each of them holds a clone of this `Arc`.
     listings: Arc<()>,
@@ -110,6 +113,7 @@ impl Backups {
             archiver: Archiver::new(&parts),
             parts,
             nodes: OnceLock::new(),
+            history: OwnHistory::default(),
             state: Mutex::default(),
             listings: Arc::default(),
             has_warned_of_restore: AtomicBool::new(false),
@@ -249,6 +253,7 @@ impl Backups {
     /// Starts a backup if the schedule or the log archive needs one. Runs once a second.
     pub fn cron(self: &Arc<Self>) {
         self.parts.abort_if_orphaned();
+        self.history.observe(&self.parts.replication);
         let is_incomplete = self.engine.is_restore_incomplete();
         if !self.has_warned_of_restore.swap(is_incomplete, Ordering::Relaxed) && is_incomplete {
             tracing::warn!(
@@ -335,14 +340,11 @@ impl BackupGuard {
     fn back_up(&self, name: &str, time: i64, cause: BackupCause) -> Result<i64> {
         let config = &self.backups.engine.config;
         let store = &*store::configured(&self.backups.engine)?;
-        // Skip a scheduled backup if the store already has one from the current interval. Ask the store, because this
-        // node does not know about backups from before a restart or a failover.
         if let BackupCause::Schedule { interval_s } = cause
-            && let Ok(Some(newest)) = catalog::newest(store, |_| true)
-            && newest.time / interval_s == time / interval_s
+            && let Some(taken) = self.own_backup_of_period(store, time / interval_s, interval_s)
         {
-            self.backups.state.lock().name = newest.name;
-            return Ok(newest.time);
+            self.backups.state.lock().name = taken.name;
+            return Ok(taken.time);
         }
         tracing::info!(name, "Backup started");
         let manifest = BackupCoordinator {
@@ -353,6 +355,7 @@ impl BackupGuard {
             name,
             time,
             ends_gap: cause == BackupCause::Gap,
+            history: &self.backups.history,
         }
         .run()?;
         tracing::info!(
@@ -364,11 +367,39 @@ impl BackupGuard {
         let keep = config.backup_keep();
         if keep > 0
             && !manifest.ends_gap
-            && let Err(error) = catalog::prune(store, &manifest, keep)
+            && let Err(error) = retention::prune(store, &manifest, keep, config.backup_interval_s())
         {
             tracing::warn!(%error, "Failed to delete old backups");
         }
         Ok(time)
+    }
+
+    /// Returns a backup of this server's data from a period of the schedule. Asks the store, because this node does not
+    /// know about backups from before a restart or a failover.
+    fn own_backup_of_period(
+        &self,
+        store: &dyn BackupStore,
+        period: i64,
+        interval_s: i64,
+    ) -> Option<BackupManifest> {
+        let names = catalog::names(store).ok()?;
+        let manifests = names
+            .iter()
+            .filter_map(|name| BackupManifest::read(store, name).ok()?);
+        // The previous period shows whether several servers take backups.
+        let recent: Vec<_> = manifests
+            .take_while(|manifest| manifest.time / interval_s >= period - 1)
+            .collect();
+        let own = self
+            .backups
+            .history
+            .observe(&self.backups.parts.replication)
+            .history;
+        let mut lineage = Lineage::of(&recent);
+        lineage.add(own);
+        recent
+            .into_iter()
+            .find(|manifest| manifest.time / interval_s == period && lineage.is_own(&own, manifest))
     }
 
     fn verify(&self, name: Option<&str>) -> Result<i64> {

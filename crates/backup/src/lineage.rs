@@ -8,21 +8,27 @@
 //!   B         +------------   the promoted replica descends from A, and is a rival of A2
 //! ```
 //!
+//! Segment names and manifests show the histories. A whole cluster counts as one.
+//!
 //! Must not know: the store, the content of backups and segments.
 
 use std::collections::BTreeMap;
 
-use crate::archive::segment::StoredSegment;
-use crate::catalog::format_time;
+use holdfast_replication::Replication;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::archive::segment::{StoredSegment, shard_number};
+use crate::catalog::{BackupManifest, format_time};
 use crate::error::{Result, failed};
 
 /// A primary that goes on for this long after its replica's promotion may not have been replaced.
 const MAX_HANDOVER_MS: i64 = 2000;
 
 /// What is known about one history.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct History {
-    /// The first 64 bits of the replication ID.
+    /// The first 64 bits of the replication ID, or of the cluster's ID.
     pub id: u64,
     /// The previous history, or 0 if it is unknown. It has the same data up to the offset `fork`.
     pub parent: u64,
@@ -31,8 +37,20 @@ pub struct History {
     pub start_ms: i64,
     pub end_ms: i64,
     /// The end of the last segment with writes, or 0.
+    #[serde(skip)]
     written_ms: i64,
 }
+
+/// The place of a backup in the lineage. The history's `end_ms` is the start of the backup.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    pub history: History,
+    pub offset: u64,
+}
+
+/// Remembers this server's history, and the Unix time at which it was first seen.
+#[derive(Debug, Default)]
+pub struct OwnHistory(Mutex<(u64, i64)>);
 
 /// The histories that a store shows.
 #[derive(Default)]
@@ -40,6 +58,32 @@ pub struct Lineage {
     histories: BTreeMap<u64, History>,
     /// The parent and the fork of each history, even if only a replica has archived it.
     links: BTreeMap<u64, (u64, u64)>,
+}
+
+impl OwnHistory {
+    /// Returns the origin of a backup that starts now.
+    pub fn observe(&self, replication: &Replication) -> Origin {
+        let (engine, ids) = (&replication.engine, replication.persistence.history.lock().ids);
+        let (id, previous) = match engine.routing.get() {
+            Some(routing) => (shard_number(routing.view().state.cluster.to_bytes()), None),
+            None => (ids.id().fingerprint(), ids.second()),
+        };
+        let (now_ms, mut seen) = (engine.now_ms(), self.0.lock());
+        if seen.0 != id {
+            *seen = (id, now_ms);
+        }
+        Origin {
+            history: History {
+                id,
+                parent: previous.map_or(0, |previous| previous.id.fingerprint()),
+                fork: previous.map_or(0, |previous| previous.end),
+                start_ms: seen.1.min(now_ms),
+                end_ms: now_ms,
+                written_ms: 0,
+            },
+            offset: engine.log.end_offset(),
+        }
+    }
 }
 
 impl History {
@@ -59,6 +103,14 @@ impl History {
 }
 
 impl Lineage {
+    pub fn of<'a>(manifests: impl IntoIterator<Item = &'a BackupManifest>) -> Self {
+        let mut lineage = Self::default();
+        for origin in manifests.into_iter().filter_map(|manifest| manifest.origin) {
+            lineage.add(origin.history);
+        }
+        lineage
+    }
+
     /// Adds the segments of servers outside a cluster. Leases prevent rivals in a cluster.
     pub fn add_segments(&mut self, segments: &[StoredSegment]) {
         for name in segments
@@ -101,6 +153,44 @@ impl Lineage {
             |(id, end): &(u64, u64)| self.links.get(id).map(|(parent, fork)| (*parent, *end.min(fork)));
         // The limit ends a cycle, which only damaged names can form.
         std::iter::successors(Some((id, u64::MAX)), parent).take(self.links.len() + 1)
+    }
+
+    /// Returns `true` if the data of history `id` is known to continue the backup.
+    pub fn descends(&self, id: u64, backup: &BackupManifest) -> bool {
+        backup.origin.is_some_and(|origin| {
+            self.ancestry(id)
+                .any(|(id, end)| id == origin.history.id && origin.offset <= end)
+        })
+    }
+
+    /// Returns the other histories that were rivals of `id` or of one of its ancestors at `since_ms` or later.
+    pub fn rivals(&self, id: u64, since_ms: i64) -> Vec<History> {
+        let is_recent = |history: &&History| history.end_ms >= since_ms;
+        let ancestors = self.ancestry(id).filter_map(|(id, _)| self.histories.get(&id));
+        let own: Vec<_> = ancestors.filter(is_recent).collect();
+        let others = self
+            .histories
+            .values()
+            .filter(|other| other.id != id)
+            .filter(is_recent);
+        others
+            .filter(|other| own.iter().any(|own| own.is_rival_of(other)))
+            .copied()
+            .collect()
+    }
+
+    /// Returns `true` if `backup` is one of the server that has history `own`.
+    ///
+    /// A restart often leaves no link to the parent. The backup of an earlier history therefore counts too, unless
+    /// the store shows that there are several servers.
+    pub fn is_own(&self, own: &History, backup: &BackupManifest) -> bool {
+        let is_predecessor = |id| {
+            self.histories
+                .get(&id)
+                .is_some_and(|history| history.end_ms < own.start_ms)
+                && self.rivals(id, i64::MIN).is_empty()
+        };
+        self.descends(own.id, backup) || backup.history().is_some_and(is_predecessor)
     }
 
     /// Returns the history that held the data of `id` at `time_ms`. That is an ancestor if `id` began later.

@@ -1,8 +1,9 @@
 //! Several servers outside a cluster that write to one store, such as a detached replica or an old primary.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use holdfast_tests::ask;
 use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::wait::wait_until;
 
 use super::cluster::wait_for_reply;
 use super::support::*;
@@ -52,5 +53,96 @@ fn a_restarted_rival_must_be_chosen_and_is_the_only_source() -> Result<()> {
     }
     let unknown = ["--until", &after_backup, "--history", "0123456789abcdef"];
     assert_has(&restore_error(&path, &target, &unknown)?, "no log of history");
+    Ok(())
+}
+
+/// Returns the names of the backups with this number of keys, newest first.
+fn backups_with(path: &str, keys: u64) -> Result<Vec<String>> {
+    let list = backup_tool(&["list", path])?;
+    let rows = list
+        .as_array()
+        .context("a list")?
+        .iter()
+        .filter(|row| row["keys"] == keys);
+    Ok(rows
+        .filter_map(|row| row["name"].as_str().map(str::to_owned))
+        .collect())
+}
+
+/// Starts a primary with two keys, and a detached replica with one. Neither archives its log.
+fn primary_and_detached_replica(path: &str, keep: &str) -> Result<(Server, Server)> {
+    let options = || {
+        Options::new()
+            .directive("backup-destination", path)
+            .directive("backup-keep", keep)
+    };
+    let primary = Server::start(Role::Subject, &options())?;
+    let detached = start_replica(&primary, options())?;
+    run(&detached, &["REPLICAOF NO ONE", "SET detached 1"])?;
+    run(&primary, &["MSET a 1 b 2"])?;
+    Ok((primary, detached))
+}
+
+fn schedule_one_backup(server: &Server) -> Result<()> {
+    run(server, &["CONFIG SET backup-interval 2000000000"])?;
+    wait_for_reply(server, "INFO persistence", "backup_last_status:ok")
+}
+
+#[test]
+fn the_schedule_is_not_satisfied_by_the_backup_of_a_rival() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let (primary, detached) = primary_and_detached_replica(&path, "7")?;
+    schedule_one_backup(&detached)?;
+    schedule_one_backup(&primary)?;
+    assert_eq!(
+        (backups_with(&path, 1)?.len(), backups_with(&path, 2)?.len()),
+        (1, 1)
+    );
+    Ok(())
+}
+
+#[test]
+fn a_restart_does_not_repeat_a_scheduled_backup() -> Result<()> {
+    let (_dir, path) = directory()?;
+    for _ in 0..3 {
+        let server = start(&[("backup-destination", &path)])?;
+        schedule_one_backup(&server)?;
+        server.kill()?;
+    }
+    assert_eq!(count_backups(&path)?, 1);
+    Ok(())
+}
+
+#[test]
+fn retention_leaves_the_backups_of_a_rival_until_it_has_long_stopped() -> Result<()> {
+    let (dir, path) = directory()?;
+    let (primary, detached) = primary_and_detached_replica(&path, "2")?;
+    let burst = || (0..4).try_for_each(|_| back_up(&detached).map(drop));
+    back_up(&primary)?;
+    let newest = back_up(&primary)?;
+    burst()?;
+    assert!(dir.path().join(newest).exists(), "the primary may still run");
+    let handover_end = now()? + 2.1;
+    wait_until("this is no failover", || Ok(now()? > handover_end))?;
+    back_up(&primary)?;
+    back_up(&primary)?;
+    let kept = backups_with(&path, 2)?;
+    burst()?;
+    assert_eq!(backups_with(&path, 2)?, kept);
+    assert!(
+        backups_with(&path, 1)?.len() <= 4,
+        "two, and the first of each day"
+    );
+
+    for name in &kept {
+        let file = dir.path().join(name).join("manifest.json");
+        let mut manifest: serde_json::Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+        manifest["time"] = 1.into();
+        manifest["origin"]["history"]["start_ms"] = 0.into();
+        manifest["origin"]["history"]["end_ms"] = 1000.into();
+        std::fs::write(file, manifest.to_string())?;
+    }
+    burst()?;
+    assert!(backups_with(&path, 2)?.len() < kept.len());
     Ok(())
 }
