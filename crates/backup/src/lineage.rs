@@ -179,6 +179,16 @@ impl Lineage {
             .collect()
     }
 
+    /// Returns the rivals that had begun before `backup`, and lasted until `since_ms` or longer.
+    pub fn rivals_of_backup(&self, backup: &BackupManifest, since_ms: i64) -> Vec<History> {
+        let Some(Origin { history, .. }) = backup.origin else {
+            return Vec::new();
+        };
+        let mut rivals = self.rivals(history.id, since_ms);
+        rivals.retain(|rival| rival.start_ms <= history.end_ms);
+        rivals
+    }
+
     /// Returns `true` if `backup` is one of the server that has history `own`.
     ///
     /// A restart often leaves no link to the parent. The backup of an earlier history therefore counts too, unless

@@ -5,11 +5,13 @@
 //! plan    the backup and the log for --until        log      reads that log
 //! cut     where each shard's log stops              replay   rebuilds one shard in this process
 //! target  routes keys, and manages the marker       node     one primary of the target
+//! newest  the backup without --name and --until
 //! ```
 
 pub mod connect;
 mod cut;
 pub mod log;
+mod newest;
 mod node;
 mod plan;
 mod replay;
@@ -135,13 +137,7 @@ impl RestoreTool {
                 (manifest, Some(plan))
             }
             (None, Some(name)) => (catalog::named(store, name)?, None),
-            (None, None) => {
-                let newest = catalog::newest(store, |manifest| manifest.keys() > 0)?;
-                (
-                    newest.ok_or_else(|| failed("the destination has no complete backup with keys"))?,
-                    None,
-                )
-            }
+            (None, None) => (newest::choose(store)?, None),
         };
         manifest.check_sizes(store)?;
         let log = self

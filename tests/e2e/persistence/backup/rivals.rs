@@ -146,3 +146,66 @@ fn retention_leaves_the_backups_of_a_rival_until_it_has_long_stopped() -> Result
     assert!(backups_with(&path, 2)?.len() < kept.len());
     Ok(())
 }
+
+/// Fails over, and restarts the old primary from its outdated files for a moment. Returns the new primary, and a time at
+/// which both were primaries.
+fn fail_over_and_restart(path: &str, persistence: (&str, &str)) -> Result<(Server, String)> {
+    let data = tempfile::tempdir()?;
+    let options = archiving(path)
+        .dir(data.path())
+        .directive(persistence.0, persistence.1);
+    let old = start_archiving(&options)?;
+    let new = start_replica(&old, archiving(path))?;
+    run(&old, &["MSET kept 1 deleted 1", "SAVE"])?;
+    wait_for_reply(&new, "DBSIZE", ":2")?;
+    archived(&[&old])?;
+    old.kill()?;
+    run(&new, &["REPLICAOF NO ONE", "DEL deleted", "MSET a 1 b 2"])?;
+    wait_for_log_status(&new, "ok")?;
+    let old = start_archiving(&options)?;
+    let time = restorable_time(&[&old, &new])?;
+    old.kill()?;
+    archived(&[&new])?;
+    Ok((new, time))
+}
+
+#[test]
+fn the_backup_of_a_restarted_old_primary_is_not_restored_silently() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let ((new, time), target) = (fail_over_and_restart(&path, ("appendonly", "yes"))?, start(&[])?);
+    let error = restore_error(&path, &target, &[])?;
+    assert_has(&error, "another server was a primary");
+    assert_has(&error, &history(&new)?[..16]);
+    assert_has(&restore_error(&path, &target, &["--until", &time])?, "--history");
+    assert_restores(&path, &["--until", &time, "--history", &history(&new)?], &new)
+}
+
+#[test]
+fn an_automatic_backup_after_an_empty_restart_is_not_restored_silently() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let source = start_archiving(&archiving(&path))?;
+    run(&source, &["MSET a 1 b 2 c 3"])?;
+    let complete = back_up(&source)?;
+    source.kill()?;
+    let (source, target) = (start(&[("backup-destination", &path)])?, start(&[])?);
+    run(&source, &["SET heartbeat 1", "CONFIG SET backup-log-interval 1"])?;
+    wait_for_log_status(&source, "ok")?;
+    let error = restore_error(&path, &target, &[])?;
+    assert_has(&error, &format!("--name {complete} (keys: 3"));
+    assert_has(&error, "(keys: 1");
+    back_up(&source)?;
+    assert_restores(&path, &[], &source)
+}
+
+#[test]
+fn a_failover_needs_no_choice() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let old = start_archiving(&archiving(&path))?;
+    let new = start_replica(&old, archiving(&path))?;
+    run(&old, &["SET a 1", "HF.BACKUP START WAIT", "FAILOVER"])?;
+    wait_for_log_status(&new, "ok")?;
+    run(&new, &["SET b 1", "HF.BACKUP START WAIT"])?;
+    let time = restorable_time(&[&new])?;
+    assert_restores(&path, &[], &new)?;
+    assert_restores(&path, &["--until", &time], &new)
+}
