@@ -9,7 +9,7 @@ use holdfast_resp::RespValue;
 use parking_lot::Mutex;
 
 use crate::archive::Archiver;
-use crate::archive::window::RestoreWindow;
+use crate::archive::window::{self, RestoreWindow};
 use crate::catalog::{self, BackupManifest};
 use crate::coordinator::BackupCoordinator;
 use crate::error::{Result, failed};
@@ -158,21 +158,24 @@ impl Backups {
         Ok(BackupJob(Box::new(move || {
             let _listing = listing;
             let store = store::configured(&engine)?;
-            let (mut rows, mut next_ms) = (Vec::new(), i64::MAX);
-            for name in catalog::names(&*store)? {
-                match BackupManifest::read(&*store, &name) {
+            let names = catalog::names(&*store)?;
+            let read: Vec<_> = names
+                .iter()
+                .map(|name| BackupManifest::read(&*store, name))
+                .collect();
+            let timed: Vec<_> = read.iter().flatten().flatten().filter(|_| with_times).collect();
+            let mut timed = window::list(&*store, &timed)?.into_iter();
+            let rows = names
+                .iter()
+                .zip(&read)
+                .filter_map(|(name, manifest)| match manifest {
                     Ok(Some(manifest)) if with_times => {
-                        let window = RestoreWindow::of(&*store, &manifest, next_ms)?;
-                        next_ms = window.as_ref().map_or(next_ms, |window| window.from_ms);
-                        rows.push(describe_with_times(&manifest, window));
+                        Some(describe_with_times(manifest, timed.next()?.window))
                     }
-                    Ok(manifest) => rows.extend(manifest.as_ref().map(describe)),
-                    Err(error) => {
-                        rows.push(map([("name", text(&name)), ("error", text(&error.to_string()))]))
-                    }
-                }
-            }
-            Ok(RespValue::Array(rows))
+                    Ok(manifest) => manifest.as_ref().map(describe),
+                    Err(error) => Some(map([("name", text(name)), ("error", text(&error.to_string()))])),
+                });
+            Ok(RespValue::Array(rows.collect()))
         })))
     }
 

@@ -360,7 +360,23 @@ impl Chain {
     /// Returns the periods between a crash and a restart from an older snapshot. The chain lacks the writes between that
     /// snapshot and the crash, but the chain to the start of the period has them.
     pub fn crashes(&self, segments: &[StoredSegment]) -> Vec<(i64, i64)> {
-        let names = segments.iter().map(|segment| segment.name);
+        let mut lineage = Lineage::default();
+        lineage.add_segments(segments);
+        // The segments of a rival alternate with those of the chain, although nothing has crashed.
+        let own: BTreeSet<_> = self
+            .pieces
+            .iter()
+            .map(|piece| piece.segment.name.history)
+            .collect();
+        let rivals = own.iter().flat_map(|id| lineage.rivals(*id, i64::MIN));
+        let rivals: BTreeSet<_> = rivals
+            .map(|rival| rival.id)
+            .filter(|id| !own.contains(id))
+            .collect();
+        let names = segments
+            .iter()
+            .map(|segment| segment.name)
+            .filter(|name| !rivals.contains(&name.history));
         let served = names.filter(|name| name.shard == self.base.shard && name.has_slots && !name.is_copy);
         let mut served: Vec<_> = served
             .filter(|name| (self.base.time_ms..=self.end_ms()).contains(&name.end_ms))
@@ -370,7 +386,7 @@ impl Chain {
         let restarts = pairs
             .filter(|(old, new)| old.history != new.history && !new.is_promoted && old.parent != new.history);
         restarts
-            .filter(|(old, new)| old.end > new.fork)
+            .filter(|(old, new)| old.end > new.fork && old.end_ms <= new.start_ms)
             .map(|(old, new)| (old.end_ms, new.start_ms))
             .collect()
     }

@@ -6,6 +6,7 @@ use super::chain::{self, Chain};
 use super::segment;
 use crate::catalog::BackupManifest;
 use crate::error::Result;
+use crate::lineage::{History, Lineage};
 use crate::store::BackupStore;
 
 /// The period that one backup covers, in Unix time.
@@ -18,9 +19,46 @@ pub struct RestoreWindow {
     pub except_ms: Vec<(i64, i64)>,
 }
 
+/// A backup as the lists show it.
+pub struct ListedBackup<'a> {
+    pub manifest: &'a BackupManifest,
+    pub window: Option<RestoreWindow>,
+    /// The other primaries at the time of the backup.
+    pub rivals: Vec<History>,
+}
+
+/// Finds the window of each backup. `manifests` must be sorted newest first.
+pub fn list<'a>(store: &dyn BackupStore, manifests: &[&'a BackupManifest]) -> Result<Vec<ListedBackup<'a>>> {
+    let mut lineage = Lineage::of(manifests.iter().copied());
+    if let Some(oldest) = manifests.iter().rfind(|manifest| manifest.file_of(0).is_some()) {
+        lineage.add_segments(&segment::list(store, oldest.time * 1000..=i64::MAX, Some(0))?);
+    }
+    let mut listed: Vec<ListedBackup<'a>> = Vec::new();
+    for manifest in manifests {
+        // The backup of one of several primaries does not end the window of another.
+        let next_ms = listed
+            .iter()
+            .rev()
+            .filter(|newer| newer.rivals.is_empty() || newer.manifest.history() == manifest.history())
+            .find_map(|newer| newer.manifest.log_time_ms());
+        let rivals = lineage.rivals_of_backup(manifest, manifest.time * 1000);
+        let mut window = RestoreWindow::of(store, manifest, next_ms.unwrap_or(i64::MAX))?;
+        if let Some(window) = &mut window {
+            // The archive has no gap where a rival goes on.
+            window.ends_in_gap &= rivals.iter().all(|rival| rival.end_ms <= window.until_ms);
+        }
+        listed.push(ListedBackup {
+            manifest,
+            window,
+            rivals,
+        });
+    }
+    Ok(listed)
+}
+
 impl RestoreWindow {
     /// Returns `None` for a backup without a log. `next_ms` is the start of the next backup's window, or `i64::MAX`.
-    pub fn of(store: &dyn BackupStore, manifest: &BackupManifest, next_ms: i64) -> Result<Option<Self>> {
+    fn of(store: &dyn BackupStore, manifest: &BackupManifest, next_ms: i64) -> Result<Option<Self>> {
         let Some(from_ms) = manifest.log_time_ms() else {
             return Ok(None);
         };

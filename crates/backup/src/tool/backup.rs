@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::find::FindOptions;
 use super::{ProgressLine, outage, readable_manifest, report};
-use crate::archive::window::RestoreWindow;
+use crate::archive::window::{self, ListedBackup};
 use crate::catalog::{self, format_time};
 use crate::error::{Result, failed};
 use crate::link::{ServerLink, bytes, elements};
@@ -125,14 +125,21 @@ fn list(store: &dyn BackupStore) -> Result<Output> {
         "{:24}  {:>12}  {:>14}  TIMES THAT CAN BE RESTORED",
         "NAME", "KEYS", "BYTES"
     );
-    let (mut rows, mut next_ms) = (Vec::new(), i64::MAX);
-    for name in catalog::names(store)? {
-        let Some(manifest) = readable_manifest(store, &name) else {
-            continue;
-        };
+    let (names, mut rows) = (catalog::names(store)?, Vec::new());
+    let manifests: Vec<_> = names
+        .iter()
+        .filter_map(|name| readable_manifest(store, name))
+        .collect();
+    for ListedBackup {
+        manifest,
+        window,
+        rivals,
+    } in window::list(store, &Vec::from_iter(&manifests))?
+    {
+        let name = &manifest.name;
         let (keys, bytes) = (manifest.keys(), manifest.bytes());
         let (mut times, mut log) = ("only the backup".to_owned(), Value::Null);
-        if let Some(window) = RestoreWindow::of(store, &manifest, next_ms)? {
+        if let Some(window) = window {
             let has_gap = window.ends_in_gap;
             let (from, until) = (format_time(window.from_ms), format_time(window.until_ms));
             times = format!("{from} to {until}{}", if has_gap { ", then a gap" } else { "" });
@@ -146,10 +153,21 @@ fn list(store: &dyn BackupStore) -> Result<Output> {
                     .map(|[from, until]| format!(", except {from} to {until}")),
             );
             log = json!({ "from": from, "until": until, "gap": has_gap || !except.is_empty(), "except": except });
-            next_ms = window.from_ms;
+        }
+        let history = manifest.history().map(|id| format!("{id:016x}"));
+        let rivals: Vec<_> = rivals.iter().map(|rival| format!("{:016x}", rival.id)).collect();
+        if let Some(history) = history.as_ref().filter(|_| !rivals.is_empty()) {
+            let _cannot_fail = write!(
+                times,
+                " (history {history}; also a primary: {})",
+                rivals.join(", ")
+            );
         }
         let _cannot_fail = write!(text, "\n{name}  {keys:>12}  {bytes:>14}  {times}");
-        rows.push(json!({ "name": name, "time": manifest.time, "keys": keys, "bytes": bytes, "log": log }));
+        rows.push(
+            json!({ "name": name, "time": manifest.time, "keys": keys, "bytes": bytes, "log": log,
+            "history": history, "rivals": rivals }),
+        );
     }
     Ok((text, rows.into()))
 }

@@ -209,3 +209,21 @@ fn a_failover_needs_no_choice() -> Result<()> {
     assert_restores(&path, &[], &new)?;
     assert_restores(&path, &["--until", &time], &new)
 }
+
+#[test]
+fn the_list_follows_the_new_primary_past_a_restarted_old_one() -> Result<()> {
+    for (persistence, stale_backups) in [(("appendonly", "yes"), 1), (("save", "3600 1"), 0)] {
+        let (_dir, path) = directory()?;
+        let (new, _) = fail_over_and_restart(&path, persistence)?;
+        archived(&[&new])?;
+        let list = backup_tool(&["list", &path])?;
+        let rows = list.as_array().context("a list")?;
+        assert!(rows.iter().all(|row| row["log"]["gap"] == false), "{list:#}");
+        let id = history(&new)?;
+        let flagged = rows.iter().filter(|row| row["rivals"][0] == id[..16]);
+        assert_eq!(flagged.count(), stale_backups, "{list:#}");
+        let last = rows.iter().filter_map(|row| row["log"]["until"].as_str()).max();
+        assert_restores(&path, &["--until", last.context("a time")?], &new)?;
+    }
+    Ok(())
+}
