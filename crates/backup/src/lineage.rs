@@ -88,8 +88,9 @@ impl OwnHistory {
 
 impl History {
     fn is_rival_of(&self, other: &Self) -> bool {
-        let is_handover =
-            |old: &Self, new: &Self| new.parent == old.id && old.end_ms <= new.start_ms + MAX_HANDOVER_MS;
+        let is_handover = |old: &Self, new: &Self| {
+            new.parent == old.id && old.end_ms <= new.start_ms.saturating_add(MAX_HANDOVER_MS)
+        };
         self.id != other.id
             && self.start_ms.max(other.start_ms) <= self.end_ms.min(other.end_ms)
             && !is_handover(self, other)
@@ -116,7 +117,7 @@ impl Lineage {
         for name in segments
             .iter()
             .map(|segment| segment.name)
-            .filter(|name| name.shard == 0)
+            .filter(|name| name.shard == 0 && name.has_slots)
         {
             self.link(name.history, name.parent, name.fork);
             if !name.is_copy {
