@@ -180,6 +180,13 @@ impl Lineage {
             .collect()
     }
 
+    /// Returns the histories that had a rival at `since_ms` or later.
+    pub fn contested(&self, since_ms: i64) -> impl Iterator<Item = u64> {
+        let ids = self.histories.keys().copied();
+        ids.flat_map(move |id| self.rivals(id, since_ms))
+            .map(|rival| rival.id)
+    }
+
     /// Returns the rivals that had begun before `backup`, and lasted until `since_ms` or longer.
     pub fn rivals_of_backup(&self, backup: &BackupManifest, since_ms: i64) -> Vec<History> {
         let Some(Origin { history, .. }) = backup.origin else {

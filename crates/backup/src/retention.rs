@@ -124,11 +124,13 @@ impl<'a> OtherServers<'a> {
         let kept_ms = interval_ms
             .max(DAY_MS)
             .saturating_mul(keep.try_into().unwrap_or(i64::MAX));
-        for rival in lineage.rivals(own, now_ms.saturating_sub(kept_ms)) {
-            others.rivals.insert(rival.id);
+        // The rivals of other histories count too, because a restart may have lost the link to this server's parent.
+        others.rivals = lineage.contested(now_ms.saturating_sub(kept_ms)).collect();
+        others.rivals.remove(&own);
+        for rival in &others.rivals {
             let base = manifests
                 .iter()
-                .find(|manifest| lineage.descends(rival.id, manifest));
+                .find(|manifest| lineage.descends(*rival, manifest));
             others.needed.extend(base.map(|manifest| manifest.name.as_str()));
         }
         // Without a log, a server shows only with its next backup that it still runs.

@@ -117,21 +117,31 @@ fn a_restart_does_not_repeat_a_scheduled_backup() -> Result<()> {
 fn retention_leaves_the_backups_of_a_rival_until_it_has_long_stopped() -> Result<()> {
     let (dir, path) = directory()?;
     let (primary, detached) = primary_and_detached_replica(&path, "2")?;
-    let burst = || (0..4).try_for_each(|_| back_up(&detached).map(drop));
+    let burst = |server: &Server| (0..4).try_for_each(|_| back_up(server).map(drop));
     back_up(&primary)?;
     let newest = back_up(&primary)?;
-    burst()?;
+    burst(&detached)?;
     assert!(dir.path().join(newest).exists(), "the primary may still run");
     let handover_end = now()? + 2.1;
     wait_until("this is no failover", || Ok(now()? > handover_end))?;
     back_up(&primary)?;
     back_up(&primary)?;
     let kept = backups_with(&path, 2)?;
-    burst()?;
+    burst(&detached)?;
     assert_eq!(backups_with(&path, 2)?, kept);
     assert!(
         backups_with(&path, 1)?.len() <= 4,
         "two, and the first of each day"
+    );
+
+    detached.kill()?;
+    let detached = start(&[("backup-destination", &path), ("backup-keep", "2")])?;
+    run(&detached, &["SET detached 1"])?;
+    burst(&detached)?;
+    assert_eq!(
+        backups_with(&path, 2)?,
+        kept,
+        "a restart does not end the rivalry"
     );
 
     for name in &kept {
@@ -142,7 +152,7 @@ fn retention_leaves_the_backups_of_a_rival_until_it_has_long_stopped() -> Result
         manifest["origin"]["history"]["end_ms"] = 1000.into();
         std::fs::write(file, manifest.to_string())?;
     }
-    burst()?;
+    burst(&detached)?;
     assert!(backups_with(&path, 2)?.len() < kept.len());
     Ok(())
 }
