@@ -144,6 +144,8 @@ pub fn admit(
         BeforeLock, Client(..) | Relayed(_)      => checks::arity(entry, frame);
         BeforeLock, ScriptCall(..)               => checks::callable_from_script(entry, frame);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::enabled(s, entry);
+        BeforeLock, Client(s, _) | Relayed(s)    => checks::guest_may_administer(s, entry);
+        BeforeLock, ScriptCall(s, _)             => checks::guest_may_administer(s, entry);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::authenticated(s, entry);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::room_for_key_lists(s, entry, frame);
         BeforeLock, Client(s, _) | Relayed(s)    => checks::acl(s, w, entry, frame, Origin::Client);

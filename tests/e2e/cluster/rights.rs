@@ -337,3 +337,36 @@ fn a_user_is_deleted_through_a_node_that_does_not_know_it() -> Result<()> {
         Ok(logged_in(nodes[1].connect()?, "app").is_err())
     })
 }
+
+#[test]
+fn an_anonymous_client_cannot_administer_a_protected_node_through_a_standalone_port() -> Result<()> {
+    let nodes = Cluster::start(Setup::standalone(1, 1))?;
+    nodes[1].ok("CONFIG SET masterauth secret")?;
+    nodes[0].ok("CONFIG SET requirepass secret")?;
+    let mut stranger = nodes.connect_standalone(1)?;
+    ensure_refused(&mut stranger, "CONFIG GET requirepass")?;
+    for line in ["MULTI", "GET a", "CONFIG GET requirepass"] {
+        stranger.command(line)?;
+    }
+    ensure_refused(&mut stranger, "EXEC")?;
+    ensure!(stranger.call(&["CONFIG", "SET", "requirepass", ""])?.is_error());
+    ensure_refused(&mut nodes[0].connect()?, "PING")?;
+    ensure!(text(&mut stranger, "SET a 1")? == "+OK");
+    // The restriction ends when the entry node has the password too.
+    nodes[1].ok("CONFIG SET requirepass secret")?;
+    let mut admin = nodes.connect_standalone(1)?;
+    admin.text(&["AUTH", "secret"])?;
+    ensure!(text(&mut admin, "CONFIG GET requirepass")?.contains("secret"));
+    Ok(())
+}
+
+#[test]
+fn the_client_that_sets_the_first_password_through_a_standalone_port_can_continue() -> Result<()> {
+    let nodes = Cluster::start(Setup::standalone(1, 1))?;
+    let mut admin = nodes.connect_standalone(1)?;
+    for name in ["requirepass", "masterauth"] {
+        ensure!(text(&mut admin, &format!("CONFIG SET {name} secret"))? == "+OK");
+    }
+    ensure_refused(&mut nodes[0].connect()?, "PING")?;
+    ensure_refused(&mut nodes[1].connect()?, "PING")
+}

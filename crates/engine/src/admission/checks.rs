@@ -110,6 +110,17 @@ pub(super) fn enabled(session: &Session, entry: &CommandEntry) -> Checked {
     Ok(())
 }
 
+/// Refuses an administrative command from a client that needed no password on its entry node, but would need one here.
+/// The command could reveal or remove that password.
+#[inline(always)]
+pub(super) fn guest_may_administer(session: &Session, entry: &CommandEntry) -> Checked {
+    deny_if(
+        entry.is(Flags::ADMIN) && session.has_bypassed_login(),
+        "NOPERM This command runs on a node that requires a login for the user, but this client needed none. Log in \
+         to that node, or give all nodes the same password",
+    )
+}
+
 /// Checks that the client has logged in.
 #[inline(always)]
 pub(super) fn authenticated(session: &Session, entry: &CommandEntry) -> Checked {

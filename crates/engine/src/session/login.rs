@@ -21,6 +21,14 @@ impl Session {
             .unwrap_or_else(|| self.login.account().user().is_open())
     }
 
+    /// Returns `true` if this is a guest whose user is open on its entry node, but protected by this node's configuration.
+    #[cold]
+    pub(crate) fn has_bypassed_login(&self) -> bool {
+        let configured = &self.engine.acl.configured;
+        self.is_open_on_entry_node == Some(true)
+            && configured.protected(self.login.account().name()).is_some()
+    }
+
     /// Returns `true` if the user has all permissions. Otherwise every command must pass [`crate::acl::permit`].
     #[inline]
     pub fn is_unrestricted(&self) -> bool {
