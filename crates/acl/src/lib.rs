@@ -33,4 +33,4 @@ pub use log::{AclLog, AclLogEntry, Context, Incident};
 pub use rule::{RuleError, join_selectors};
 pub use selector::{KeyPattern, Selector};
 pub use user::{PasswordHash, Sanitize, User};
-pub use users::{Account, Login, Replaced, SetUserError, Users, check_name};
+pub use users::{Account, Login, Replaced, SetUserError, Users, check_name, user_after};

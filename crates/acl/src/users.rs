@@ -7,7 +7,6 @@
 //! Modifying a user replaces the account's `user` and increments its `version`. Each connection notices the new version
 //! before its next command. For an unrestricted user, the permission check only has to read the `unrestricted` flag.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -241,26 +240,10 @@ impl Users {
         rules: impl IntoIterator<Item = &'a [u8]>,
         defaults: &Defaults<'_>,
     ) -> Result<Arc<Account>, SetUserError> {
-        check_name(name)?;
-        let rules = join_selectors(rules).map_err(|word| SetUserError::Open(shown(word)))?;
         let mut by_name = self.by_name.write();
-        let user = changed(by_name.get(name).map(|account| &**account), &rules, defaults)?;
+        let before = by_name.get(name).map(|account| account.user());
+        let user = user_after(name, before.as_deref(), rules, defaults)?;
         self.insert(&mut by_name, name, user, defaults)
-    }
-
-    /// Returns the user that would result from applying the rules, without changing anything.
-    ///
-    /// # Errors
-    /// Returns an error if the name or a rule is invalid, like [`Users::set`].
-    pub fn after<'a>(
-        &self,
-        name: &[u8],
-        rules: impl IntoIterator<Item = &'a [u8]>,
-        defaults: &Defaults<'_>,
-    ) -> Result<User, SetUserError> {
-        check_name(name)?;
-        let rules = join_selectors(rules).map_err(|word| SetUserError::Open(shown(word)))?;
-        changed(self.get(name).as_deref(), &rules, defaults)
     }
 
     /// Creates or replaces a user.
@@ -351,16 +334,20 @@ impl Users {
     }
 }
 
-fn changed(
-    account: Option<&Account>,
-    rules: &[Cow<'_, [u8]>],
+/// Returns the user that results from applying the rules to `before`, or to a new user.
+///
+/// # Errors
+/// Returns an error if the name or a rule is invalid.
+pub fn user_after<'a>(
+    name: &[u8],
+    before: Option<&User>,
+    rules: impl IntoIterator<Item = &'a [u8]>,
     defaults: &Defaults<'_>,
 ) -> Result<User, SetUserError> {
-    let mut user = match account {
-        Some(account) => User::clone(&account.user()),
-        None => User::new(defaults),
-    };
-    for rule in rules {
+    check_name(name)?;
+    let rules = join_selectors(rules).map_err(|word| SetUserError::Open(shown(word)))?;
+    let mut user = before.cloned().unwrap_or_else(|| User::new(defaults));
+    for rule in &rules {
         user.apply(rule, defaults).map_err(|error| SetUserError::Rule {
             rule: shown(rule),
             error,

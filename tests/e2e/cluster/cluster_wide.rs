@@ -562,6 +562,14 @@ fn accepts(node: &Node, user: &str, password: &str) -> Result<bool> {
     Ok(!node.call(&["AUTH", user, password])?.is_error())
 }
 
+/// Restarts a node with an ACL file.
+fn restart_with_users(nodes: &mut Cluster, node: usize, file: &str) -> Result<()> {
+    std::fs::write(nodes[node].dir().join("users.acl"), file)?;
+    nodes.set_at_next_start(node, "aclfile", "users.acl");
+    nodes.kill(node);
+    nodes.restart_node(node)
+}
+
 #[test]
 fn a_configured_login_yields_only_to_a_change_that_replaces_it() -> Result<()> {
     let mut nodes = Cluster::without_slots(2, &[("cluster-bus-secret", "a-secret-for-the-bus")])?;
@@ -625,5 +633,35 @@ fn an_open_node_cannot_change_the_users_of_a_protected_one() -> Result<()> {
     }
     commit(&mut log_in(&nodes[1], "default")?, "ACL SETUSER default on >pw")?;
     ensure!(!is_open(&nodes[0])?);
+    Ok(())
+}
+
+#[test]
+fn a_change_through_a_node_with_its_own_login_keeps_the_login_of_the_cluster() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[])?;
+    let mut client = nodes[0].connect()?;
+    commit(&mut client, "ACL SETUSER app off >old")?;
+    commit(&mut client, "ACL SETUSER app on resetpass >new")?;
+    commit(&mut client, "ACL SETUSER ann on >shared")?;
+    commit(&mut client, "ACL SETUSER bob on nopass")?;
+    restart_with_users(
+        &mut nodes,
+        1,
+        "user app off >old\nuser ann on >own\nuser bob on >own\n",
+    )?;
+    let mut client = nodes[1].connect()?;
+    for user in ["app", "ann", "bob"] {
+        commit(&mut client, &format!("ACL SETUSER {user} -flushall"))?;
+    }
+    ensure!(accepts(&nodes[0], "app", "new")? && !accepts(&nodes[1], "app", "new")?);
+    ensure!(accepts(&nodes[0], "ann", "shared")? && !accepts(&nodes[0], "ann", "own")?);
+    ensure!(accepts(&nodes[1], "ann", "own")? && !accepts(&nodes[1], "ann", "shared")?);
+    ensure!(accepts(&nodes[0], "bob", "any")? && !accepts(&nodes[1], "bob", "any")?);
+    commit(&mut client, "ACL SETUSER app on")?;
+    commit(&mut client, "ACL SETUSER bob >second")?;
+    for node in nodes.iter() {
+        ensure!(accepts(node, "app", "new")? && !accepts(node, "app", "old")?);
+        ensure!(accepts(node, "bob", "own")? && accepts(node, "bob", "second")?);
+    }
     Ok(())
 }

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use holdfast_acl::{Account, User};
+use holdfast_acl::{Account, PasswordHash, User, user_after};
 use holdfast_cluster::cluster_wide::stored_user;
 use holdfast_cluster::plane::PlaneError;
-use holdfast_cluster_state::state::ClusterEntry;
+use holdfast_cluster_state::state::{ClusterEntry, is_deleted_user};
 use holdfast_engine::acl::{self, defaults};
 
 use super::{Answer, Effect, Outcome, later, propose, propose_derived};
@@ -22,7 +22,7 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
         let mut is_new = false;
         let derive = || {
             is_new = server.engine.acl.users.get(&name).is_none();
-            Ok(put(&server, &name, Some(&user_after(&server, &name, &rules)?)))
+            Ok(entry(&name, text_after(&server, &name, &rules)?))
         };
         propose_derived(&server, derive)
             .await
@@ -100,8 +100,7 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
 /// Returns `true` if the `default` user is stored in the cluster state. `requirepass` then changes that user on all
 /// nodes. Otherwise the password is local to this node.
 pub(crate) fn is_default_cluster_wide(server: &Server) -> bool {
-    let cluster = server.cluster.get();
-    cluster.is_some_and(|cluster| cluster.view().state.acl.contains_key(&b"default"[..]))
+    shared_text(server, b"default").is_some()
 }
 
 /// Returns the rules that the `default` user has once `requirepass` is set to `password`.
@@ -113,34 +112,75 @@ pub(super) fn default_rules_with_password(
         [] => b"nopass".to_vec(),
         password => [b">", password].concat(),
     };
-    let user = user_after(server, b"default", &[b"resetpass".to_vec(), rule])?;
-    Ok(stored_text(server, b"default", Some(&user)))
+    text_after(server, b"default", &[b"resetpass".to_vec(), rule])
 }
 
-fn user_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<User, PlaneError> {
-    let (users, rules) = (&server.engine.acl.users, rules.iter().map(Vec::as_slice));
-    users
-        .after(name, rules, &defaults(&server.engine.config))
-        .map_err(|error| PlaneError::Failed(error.to_string()))
+/// Returns the text for the cluster state after `rules`. They apply to the cluster's user if there is one, because the
+/// user in effect may have an outdated login from this node's configuration.
+fn text_after(server: &Server, name: &[u8], rules: &[Vec<u8>]) -> Result<bytes::Bytes, PlaneError> {
+    let after = |before: Option<&User>| {
+        let rules = rules.iter().map(Vec::as_slice);
+        user_after(name, before, rules, &defaults(&server.engine.config))
+            .map_err(|error| PlaneError::Failed(error.to_string()))
+    };
+    let in_effect = server.engine.acl.users.get(name).map(|account| account.user());
+    let Some(shared) = shared_user(server, name)? else {
+        return Ok(stored_text(
+            server,
+            name,
+            Some(&after(in_effect.as_deref())?),
+            &[],
+        ));
+    };
+    let mut user = after(Some(&shared))?;
+    let kept = match (after(in_effect.as_deref()), &in_effect) {
+        // An open user has revoked no password, so its first one is added to those that this node accepts.
+        (Ok(local), _) if shared.is_open() && local.is_enabled() && !user.passwords().is_empty() => {
+            user.copy_login(&local);
+            Vec::new()
+        }
+        (Ok(local), _) => local.passwords().to_vec(),
+        (Err(_), local) => local
+            .iter()
+            .flat_map(|local| local.passwords().to_vec())
+            .collect(),
+    };
+    Ok(stored_text(server, name, Some(&user), &kept))
 }
 
-/// Returns the text of `user` for the cluster state. It replaces the passwords that the cluster and this node have.
-fn stored_text(server: &Server, name: &[u8], user: Option<&User>) -> bytes::Bytes {
+/// Returns the user as the cluster state has it, or `None` if it is deleted or only files define it.
+fn shared_user(server: &Server, name: &[u8]) -> Result<Option<User>, PlaneError> {
+    let parse = |text: bytes::Bytes| {
+        let rules = stored_user::current_rules(&text);
+        acl::user_from_rules(name, rules, &defaults(&server.engine.config)).map_err(PlaneError::Failed)
+    };
+    let text = shared_text(server, name).filter(|text| !is_deleted_user(text));
+    text.map(parse).transpose()
+}
+
+fn shared_text(server: &Server, name: &[u8]) -> Option<bytes::Bytes> {
+    server.cluster.get()?.view().state.acl.get(name).cloned()
+}
+
+/// Returns the text of `user` for the cluster state. It replaces the passwords that the cluster has, and this node's own
+/// except for those in `kept`.
+fn stored_text(server: &Server, name: &[u8], user: Option<&User>, kept: &[PasswordHash]) -> bytes::Bytes {
     let acl = &server.engine.acl;
-    let previous = server
-        .cluster
-        .get()
-        .and_then(|cluster| cluster.view().state.acl.get(name).cloned());
     let in_effect = acl.users.get(name).map(|account| User::clone(&account.user()));
     let own = acl.configured.protected(name).into_iter().chain(in_effect);
-    let replaced: Vec<_> = own.flat_map(|user| user.passwords().to_vec()).collect();
-    stored_user::encode(user, &previous.unwrap_or_default(), &replaced)
+    let mut replaced: Vec<_> = own.flat_map(|user| user.passwords().to_vec()).collect();
+    replaced.retain(|hash| !kept.contains(hash));
+    stored_user::encode(user, &shared_text(server, name).unwrap_or_default(), &replaced)
 }
 
 /// Returns the entry that sets the user, or deletes it if `user` is `None`.
 fn put(server: &Server, name: &[u8], user: Option<&User>) -> ClusterEntry {
+    entry(name, stored_text(server, name, user, &[]))
+}
+
+fn entry(name: &[u8], text: bytes::Bytes) -> ClusterEntry {
     ClusterEntry::Acl {
         user: name.to_vec().into(),
-        rules: Some(stored_text(server, name, user)),
+        rules: Some(text),
     }
 }
