@@ -665,3 +665,39 @@ fn a_change_through_a_node_with_its_own_login_keeps_the_login_of_the_cluster() -
     }
     Ok(())
 }
+
+#[test]
+fn acl_load_changes_the_default_login_only_if_the_file_states_one() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[("cluster-bus-secret", "a-secret-for-the-bus")])?;
+    let mut client = nodes[0].connect()?;
+    commit(&mut client, "ACL SETUSER default >old")?;
+    commit(&mut client, "ACL SETUSER default resetpass >pw")?;
+    for (requirepass, file) in [
+        ("", ""),
+        ("old", ""),
+        ("old", "user default on nopass ~* &* +@all -flushall\n"),
+    ] {
+        if !requirepass.is_empty() {
+            nodes.set_at_next_start(1, "requirepass", requirepass);
+        }
+        restart_with_users(&mut nodes, 1, file)?;
+        wait_until("the node has the password", || {
+            accepts(&nodes[1], "default", "pw")
+        })?;
+        commit(&mut log_in(&nodes[1], "default")?, "ACL LOAD")?;
+        for node in nodes.iter() {
+            ensure!(
+                accepts(node, "default", "pw")? && !accepts(node, "default", "old")?,
+                "requirepass {requirepass:?}, file {file:?}"
+            );
+        }
+    }
+    wait_for_default_user(&nodes[0])?;
+    std::fs::write(
+        nodes[1].dir().join("users.acl"),
+        "user default on >new ~* &* +@all\n",
+    )?;
+    commit(&mut log_in(&nodes[1], "default")?, "ACL LOAD")?;
+    ensure!(accepts(&nodes[0], "default", "new")? && !accepts(&nodes[0], "default", "pw")?);
+    Ok(())
+}

@@ -65,7 +65,7 @@ fn load_declared(engine: &Engine) -> Result<(), String> {
 /// # Errors
 /// Returns the error message without its error code. No user has changed in that case.
 pub fn load(engine: &Engine, me: Option<(u64, Option<&mut Locked<'_>>)>) -> Result<bool, String> {
-    let users = read_users(engine)?;
+    let users = with_requirepass(engine, read_users(engine)?);
     let defaults = defaults(&engine.config);
     let replaced = engine.acl.users.replace_all(users, &defaults);
     let (me, mut locked) = me.unwrap_or_default();
@@ -79,7 +79,7 @@ pub fn load(engine: &Engine, me: Option<(u64, Option<&mut Locked<'_>>)>) -> Resu
     Ok(ends_me)
 }
 
-/// Reads the users from the ACL file.
+/// Reads the users as the ACL file states them.
 ///
 /// # Errors
 /// Returns the error message without its error code.
@@ -88,17 +88,20 @@ pub fn read_users(engine: &Engine) -> Result<Vec<Declared>, String> {
     let _reading = engine.acl.file.lock();
     let shown = path.display().to_string();
     let text = read(&path).map_err(|error| format!("Error loading ACLs, opening file '{shown}': {error}"))?;
-    let defaults = defaults(&engine.config);
-    let mut users = parse_file(&shown, &text, &defaults)?;
+    parse_file(&shown, &text, &defaults(&engine.config))
+}
+
+/// Applies `requirepass` to the users of the ACL file.
+pub fn with_requirepass(engine: &Engine, mut users: Vec<Declared>) -> Vec<Declared> {
     let password = engine.config.requirepass();
     if let Some(default) = users.iter_mut().find(|declared| *declared.name == *b"default") {
         honor_requirepass(engine, &mut default.user);
     } else if !password.is_empty() {
-        let (name, mut user) = (b"default"[..].into(), User::unlimited(&defaults));
+        let (name, mut user) = (b"default"[..].into(), User::unlimited(&defaults(&engine.config)));
         user.set_password(&password);
         users.push(Declared { name, user });
     }
-    Ok(users)
+    users
 }
 
 /// Gives the declared default user the password of `requirepass` if it would need none. Redis and Valkey ignore

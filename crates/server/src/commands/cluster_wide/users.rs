@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_acl::{Account, PasswordHash, User, user_after};
+use holdfast_acl::{Account, Declared, PasswordHash, User, user_after};
 use holdfast_cluster::cluster_wide::stored_user;
 use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::{ClusterEntry, is_deleted_user};
@@ -63,29 +63,47 @@ pub(in super::super) fn load(call: &mut Call<'_, '_>) -> ServerResult {
 }
 
 async fn load_file(server: &Arc<Server>) -> Outcome {
-    let declared = acl::read_users(&server.engine).map_err(|error| format!("ERR {error}"))?;
+    let stated = acl::read_users(&server.engine).map_err(|error| format!("ERR {error}"))?;
+    let default_of = |users: &[Declared]| {
+        let default = users.iter().find(|declared| *declared.name == *b"default");
+        default.map(|declared| declared.user.clone())
+    };
+    let stated_default = default_of(&stated);
+    let declared = acl::with_requirepass(&server.engine, stated);
+    // Once the user is cluster-wide, this node's `requirepass` may be outdated or missing. Only the file counts then.
+    let keeps_default_login = is_default_cluster_wide(server)
+        && (stated_default.is_none() || stated_default != default_of(&declared));
+    let is_loaded = |name: &[u8]| !keeps_default_login || name != b"default";
     let now = server.engine.acl.users.all();
-    let view = server.cluster.get().map(|cluster| cluster.view());
     // The cluster's rules come first, because this node may have added a password that the other nodes lack.
     let text_now = |name: &[u8]| {
-        let shared = view.as_ref().and_then(|view| view.state.acl.get(name));
         let account = now.iter().find(|account| account.name() == name);
-        (shared.map(|rules| stored_user::current_rules(rules).to_vec()))
+        (shared_text(server, name).map(|text| stored_user::current_rules(&text).to_vec()))
             .or_else(|| account.map(|account| account.user().text()))
     };
     let mut changes: Vec<ClusterEntry> = declared
         .iter()
-        .filter(|declared| text_now(&declared.name) != Some(declared.user.text()))
+        .filter(|declared| {
+            is_loaded(&declared.name) && text_now(&declared.name) != Some(declared.user.text())
+        })
         .map(|declared| put(server, &declared.name, Some(&declared.user)))
         .collect();
     let is_declared = |account: &Account| declared.iter().any(|d| *d.name == *account.name());
-    for account in now.iter().filter(|account| !is_declared(account)) {
+    for account in now
+        .iter()
+        .filter(|account| is_loaded(account.name()) && !is_declared(account))
+    {
         let first = User::unlimited(&defaults(&server.engine.config));
         match account.name() {
             b"default" if account.user().text() == first.text() => {}
             b"default" => changes.push(put(server, account.name(), Some(&first))),
             name => changes.push(put(server, name, None)),
         }
+    }
+    if let Some(stated) = stated_default.filter(|_| keeps_default_login) {
+        propose_derived(server, || default_with_shared_login(server, &stated))
+            .await
+            .map_err(|error| error.to_string())?;
     }
     for change in changes {
         propose(server, change).await?;
@@ -95,6 +113,22 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
         .map(|declared| (declared.name.to_vec(), declared.user));
     server.engine.acl.configured.replace_all(users);
     Ok(Answer::Ok)
+}
+
+/// Returns the entry that gives the `default` user the permissions of `stated`, and turns it off if that is off.
+fn default_with_shared_login(server: &Server, stated: &User) -> Result<ClusterEntry, PlaneError> {
+    let (name, mut user) = (b"default", stated.clone());
+    if let Some(shared) = shared_user(server, name)? {
+        user.copy_login(&shared);
+    }
+    if !stated.is_enabled() {
+        let _always_valid = user.apply(b"off", &defaults(&server.engine.config));
+    }
+    let in_effect = server.engine.acl.users.default_account().user();
+    Ok(entry(
+        name,
+        stored_text(server, name, Some(&user), in_effect.passwords()),
+    ))
 }
 
 /// Returns `true` if the `default` user is stored in the cluster state. `requirepass` then changes that user on all
