@@ -176,6 +176,8 @@ pub struct Client {
     account: Mutex<Option<Arc<Account>>>,
     /// The hash of the password with which the client has logged in to that account, if it has used AUTH or HELLO.
     pub password: Mutex<Option<PasswordHash>>,
+    /// `Some` while the client waits for a job that may end its own login. The value is true once that has happened.
+    pub(crate) deferred_logout: Mutex<Option<bool>>,
     /// Bits of [`flag`].
     pub flags: AtomicU32,
     /// Bits of [`capability`].
@@ -271,6 +273,7 @@ impl Client {
             }),
             account: Mutex::new(None),
             password: Mutex::new(None),
+            deferred_logout: Mutex::new(None),
             flags: AtomicU32::new(if unix { flag::UNIX } else { 0 }),
             capabilities: AtomicU32::new(0),
             db: AtomicU32::new(0),
@@ -316,6 +319,12 @@ impl Client {
         self.change_names(|names| names.user = String::from_utf8_lossy(account.name()).into_owned());
         *self.account.lock() = Some(account);
         *self.password.lock() = None;
+    }
+
+    /// Lets the client get the reply of its next job, even if its login ends meanwhile. The caller must then start that
+    /// job with [`ServerRequest::reply_later`](crate::session::ServerRequest::reply_later).
+    pub fn defer_logout(&self) {
+        *self.deferred_logout.lock() = Some(false);
     }
 
     /// Sets or clears bits of [`flag`].

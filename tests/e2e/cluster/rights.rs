@@ -370,3 +370,27 @@ fn the_client_that_sets_the_first_password_through_a_standalone_port_can_continu
     ensure_refused(&mut nodes[0].connect()?, "PING")?;
     ensure_refused(&mut nodes[1].connect()?, "PING")
 }
+
+#[test]
+fn a_node_that_joins_ends_the_logins_that_the_cluster_does_not_accept() -> Result<()> {
+    let bus = ("cluster-bus-secret", "a-secret-for-the-bus");
+    let (member, newcomer) = (&Cluster::single(&[bus])?[0], &Cluster::single(&[bus])?[0]);
+    member.ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+    member.ok(CREATE_APP)?;
+    member.ok("ACL SETUSER default >pw")?;
+    newcomer.ok(&format!("{CREATE_APP} >revoked"))?;
+    let (mut anonymous, mut thief, mut sender) =
+        (newcomer.connect()?, newcomer.connect()?, newcomer.connect()?);
+    anonymous.text(&["PING"])?;
+    thief.text(&["AUTH", "app", "revoked"])?;
+    let mut app = logged_in(newcomer.connect()?, "app")?;
+    ensure!(text(&mut sender, &member.meet_command())? == "+OK");
+    wait_until("the node has the cluster's users", || {
+        Ok(newcomer.call(&["PING"]).is_ok_and(|reply| reply.is_error()))
+    })?;
+    for client in [&mut anonymous, &mut thief, &mut sender] {
+        ensure_refused(client, "PING")?;
+    }
+    ensure!(text(&mut app, "PING")? == "+PONG");
+    Ok(())
+}

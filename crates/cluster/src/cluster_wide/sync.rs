@@ -22,7 +22,14 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
             &now.state.settings,
         );
         let acl = before.map(|view| &view.state.acl);
-        users::follow(&cluster.engine, &cluster.cluster_wide, acl, &now.state.acl);
+        let has_joined = before.is_some_and(|view| view.state.cluster != now.state.cluster);
+        users::follow(
+            &cluster.engine,
+            &cluster.cluster_wide,
+            acl,
+            &now.state.acl,
+            has_joined,
+        );
         rights::note_departures(cluster, before.map(|view| &**view), now);
         if let Some(search) = cluster.search.get() {
             search.install(now);

@@ -17,18 +17,20 @@ use super::{ClusterWideState, stored_user};
 type Table = BTreeMap<Bytes, Bytes>;
 
 /// Compares the cluster's user tables `before` and `now`, and applies the differences to this node's ACL users.
+/// `has_joined` is true if the tables belong to different clusters.
 pub(super) fn follow(
     engine: &Arc<Engine>,
     cluster_wide: &ClusterWideState,
     before: Option<&Table>,
     now: &Table,
+    has_joined: bool,
 ) {
     let known = |name: &Bytes| before.and_then(|before| before.get(name));
     for (name, rules) in now.iter().filter(|(name, rules)| known(name) != Some(*rules)) {
         if is_deleted_user(rules) {
             remove(engine, cluster_wide, name);
         } else {
-            set(engine, cluster_wide, name, rules);
+            set(engine, cluster_wide, name, rules, has_joined);
         }
     }
     let left: Vec<_> = before
@@ -55,12 +57,12 @@ pub(super) fn reapply(
 ) {
     for name in names {
         if let Some(rules) = now.get(&name[..]).filter(|rules| !is_deleted_user(rules)) {
-            set(engine, cluster_wide, name, rules);
+            set(engine, cluster_wide, name, rules, false);
         }
     }
 }
 
-fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8]) {
+fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8], has_joined: bool) {
     let users = &engine.acl.users;
     let mut user = acl::user_from_rules(name, stored_user::current_rules(rules), &defaults(&engine.config))
         .unwrap_or_else(|error| {
@@ -77,16 +79,20 @@ fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules
     if old.as_deref() == Some(&user) {
         return;
     }
-    // Without the lease, a client may have logged in with a password that the cluster had already removed.
-    let ends_logins = !engine.acl.lease.is_valid(engine.steady_ms())
-        && old.is_some_and(|old| !user.accepts_logins_of(&old));
+    // Outside the cluster or without the lease, a client may have logged in with a password that the cluster had removed.
+    let was_behind = has_joined || !engine.acl.lease.is_valid(engine.steady_ms());
+    let ends_logins = was_behind && old.is_some_and(|old| !user.accepts_logins_of(&old));
     let me = requester(cluster_wide);
     match users.put(name, user, &defaults(&engine.config)) {
-        Ok(account) if ends_logins => note(cluster_wide, acl::disconnect_user(engine, &account, me, None)),
-        Ok(account) => note(
-            cluster_wide,
-            acl::disconnect_denied_subscribers(engine, &account, me, None),
-        ),
+        Ok(account) => {
+            if ends_logins {
+                note(cluster_wide, acl::disconnect_revoked_logins(engine, &account, me));
+            }
+            note(
+                cluster_wide,
+                acl::disconnect_denied_subscribers(engine, &account, me, None),
+            );
+        }
         Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
     }
 }

@@ -19,6 +19,16 @@ pub fn disconnect_user(
     disconnect_where(engine, account, me, locked, |_| true)
 }
 
+/// Closes a user's connections, except for those that have logged in with one of its current passwords. Returns `true`
+/// if the calling client, `me`, is one of them.
+pub fn disconnect_revoked_logins(engine: &Engine, account: &Arc<Account>, me: u64) -> bool {
+    let user = account.user();
+    disconnect_where(engine, account, me, None, |client| {
+        let used = *client.password.lock();
+        !(user.is_enabled() && used.is_some_and(|hash| user.passwords().contains(&hash)))
+    })
+}
+
 /// Closes a user's connections if they are subscribed to a channel that the user may no longer access. Returns `true`
 /// if the calling client, `me`, is one of them.
 pub fn disconnect_denied_subscribers(
@@ -57,6 +67,10 @@ fn disconnect_where(
         }
         if client.id == me {
             ends_me = true;
+            continue;
+        }
+        if let Some(has_ended) = &mut *client.deferred_logout.lock() {
+            *has_ended = true;
             continue;
         }
         client.kill();

@@ -98,6 +98,9 @@ impl ServerRequest<'_, '_> {
         holdfast_base_threads::event_loop::spawn(async move {
             let reply = job.await;
             blocking::unblock(&engine, None, &waiter, reply.as_ref());
+            if waiter.client.deferred_logout.lock().take() == Some(true) {
+                waiter.client.kill(); // pending replies are sent first
+            }
             // The reply may hold the charge for its copy in the mailbox. Keep it until the connection has run.
             tokio::task::yield_now().await;
         });

@@ -123,6 +123,10 @@ pub fn run(call: &mut Call<'_, '_>, handler: ClusterHandler, args: Args<'_>) -> 
     let Some(pending) = (handler.run)(&mut ask)?.pending() else {
         return Ok(Flow::Continue);
     };
+    // The cluster that this node joins may not accept the login of the client, which must still learn the outcome.
+    if call.entry.spec.name == "cluster|meet" {
+        call.session.client.defer_logout();
+    }
     let proto = call.session.proto;
     call.reply_later(async move {
         let result = pending.await;
