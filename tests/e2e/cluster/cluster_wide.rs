@@ -701,3 +701,18 @@ fn acl_load_changes_the_default_login_only_if_the_file_states_one() -> Result<()
     ensure!(accepts(&nodes[0], "default", "new")? && !accepts(&nodes[0], "default", "pw")?);
     Ok(())
 }
+
+#[test]
+fn a_configured_password_stays_revoked_after_many_others() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[])?;
+    let mut client = nodes[0].connect()?;
+    let passwords: String = (0..120).map(|n| format!(" >p{n}")).collect();
+    commit(&mut client, &format!("ACL SETUSER app on{passwords}"))?;
+    commit(&mut client, "ACL SETUSER app resetpass >new")?;
+    commit(&mut client, "ACL SETUSER app +ping")?;
+    restart_with_users(&mut nodes, 1, "user app on >p60\n")?;
+    // After this change, the node has applied all earlier ones.
+    commit(&mut nodes[1].connect()?, "ACL SETUSER other")?;
+    ensure!(accepts(&nodes[1], "app", "new")? && !accepts(&nodes[1], "app", "p60")?);
+    Ok(())
+}

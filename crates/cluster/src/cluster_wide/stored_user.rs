@@ -4,7 +4,7 @@
 //! #earlier #earlier resetpass on #current ~* +@all
 //! ```
 //!
-//! As ACL rules, these first words have no effect. They tell a node whether its configured password was replaced by an
+//! These first words are not applied as ACL rules. They tell a node whether its configured password was replaced by an
 //! administrator that had it, or whether the cluster never knew it (ADR 0021). A deleted user keeps them too, so that
 //! a file's password stays revoked when the name is used again.
 //!
@@ -16,6 +16,8 @@ use holdfast_engine::acl::{PasswordHash, User};
 const SEPARATOR: &[u8] = b" resetpass ";
 /// The text keeps this many of the oldest passwords, and as many of the newest. A file usually has one of those.
 const KEPT_AT_EACH_END: usize = 50;
+/// The first word of a text that lacks some of the earlier passwords.
+const INCOMPLETE: &str = "...";
 
 /// Returns the text for `user`, which replaces the text `previous` and the passwords in `replaced`. `None` is a deleted
 /// user.
@@ -29,13 +31,18 @@ pub fn encode(user: Option<&User>, previous: &[u8], replaced: &[PasswordHash]) -
             earlier.push(hash);
         }
     }
-    if earlier.is_empty() {
-        return rules.into();
-    }
-    if earlier.len() > 2 * KEPT_AT_EACH_END {
+    let mut words = Vec::new();
+    let is_too_long = earlier.len() > 2 * KEPT_AT_EACH_END;
+    if is_too_long {
         earlier.drain(KEPT_AT_EACH_END..earlier.len() - KEPT_AT_EACH_END);
     }
-    let words: Vec<String> = earlier.iter().map(|hash| format!("#{}", hash.hex())).collect();
+    if is_too_long || (is_incomplete(previous) && !user.is_some_and(User::is_open)) {
+        words.push(INCOMPLETE.to_owned());
+    }
+    words.extend(earlier.iter().map(|hash| format!("#{}", hash.hex())));
+    if words.is_empty() {
+        return rules.into();
+    }
     [words.join(" ").as_bytes(), SEPARATOR, &rules].concat().into()
 }
 
@@ -47,8 +54,17 @@ pub fn current_rules(text: &[u8]) -> &[u8] {
     separator.map_or(text, |at| &text[at + SEPARATOR.len()..])
 }
 
+/// Returns `false` if the user has certainly never had any of the passwords in `hashes`.
+pub(super) fn may_have_had(text: &[u8], hashes: &[PasswordHash]) -> bool {
+    is_incomplete(text) || passwords(text).any(|hash| hashes.contains(&hash))
+}
+
+fn is_incomplete(text: &[u8]) -> bool {
+    text.starts_with(INCOMPLETE.as_bytes())
+}
+
 /// Returns the earlier and the current passwords.
-pub(super) fn passwords(text: &[u8]) -> impl Iterator<Item = PasswordHash> + '_ {
+fn passwords(text: &[u8]) -> impl Iterator<Item = PasswordHash> + '_ {
     let words = text.split(|byte| *byte == b' ');
     words.filter_map(|word| PasswordHash::parse(word.strip_prefix(b"#")?).ok())
 }

@@ -115,10 +115,7 @@ fn keep_protected(name: &str, user: &mut User, rules: &[u8], configured: &User) 
              off on all nodes, run ACL SETUSER {name} off. To turn it on here, run ACL SETUSER {name} on on this node, and \
              change its user line or aclfile"
         );
-    } else if user.is_enabled()
-        && !own.is_empty()
-        && !stored_user::passwords(rules).any(|hash| own.contains(&hash))
-    {
+    } else if user.is_enabled() && !own.is_empty() && !stored_user::may_have_had(rules, own) {
         user.copy_login(configured);
         tracing::error!(
             "User {name} has a password in this node's configuration that the cluster state never had. This node accepts \
