@@ -179,6 +179,10 @@ pub struct ConsensusEngine {
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
     commit_unwritten: bool,
+    /// True if the current step may have changed users or settings.
+    has_changed_settings: bool,
+    /// The number of the write after which the applied users and settings survive a restart.
+    settings_write: u64,
     /// The time since which writing to disk has made no progress, on the clock `ConsensusClock::patient`. It is set
     /// when writing begins and updated whenever writing progresses. `None` if there is nothing to write.
     unwritten_since: Option<u64>,
@@ -307,6 +311,8 @@ impl ConsensusEngine {
             persist_number: 0,
             persisted_number: 0,
             commit_unwritten: false,
+            has_changed_settings: false,
+            settings_write: 0,
             unwritten_since: None,
             installed: None,
             halted: None,
@@ -426,7 +432,9 @@ impl ConsensusEngine {
         if self.ticks.is_multiple_of(20) {
             self.announce_endpoint();
         }
-        self.write_commit();
+        if self.persisted_number == self.persist_number {
+            self.write_commit();
+        }
         self.save_safe_index();
         self.report_held_slots();
     }
@@ -527,6 +535,10 @@ impl ConsensusEngine {
             self.send_status();
             self.pump();
         }
+        if std::mem::take(&mut self.has_changed_settings) {
+            self.write_commit();
+            self.settings_write = self.persist_number;
+        }
         if self.view_stale {
             self.view_stale = false;
             self.out.view = Some(View::new(
@@ -606,6 +618,11 @@ impl ConsensusEngine {
     /// Returns the number that the next [`Persist`] will have.
     pub fn next_write_number(&self) -> u64 {
         self.persist_number + 1
+    }
+
+    /// Returns `true` while a restart would undo an applied change of users or settings, until a leader repeats it.
+    pub fn has_unsaved_settings(&self) -> bool {
+        self.persisted_number < self.settings_write
     }
 
     /// Returns the engine's timing parameters.

@@ -151,6 +151,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         reports: Mutex::default(),
         contact_at: std::sync::atomic::AtomicU64::new(0),
         is_behind: std::sync::atomic::AtomicBool::new(false),
+        has_unsaved_settings: std::sync::atomic::AtomicBool::new(false),
         status: Mutex::new(engine.status()),
         is_log_failing: std::sync::atomic::AtomicBool::new(false),
         node: Mutex::new(engine.node_id()),

@@ -21,7 +21,11 @@ mod users;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use holdfast_engine::Engine;
+use holdfast_engine::wait::WaitReason;
 use parking_lot::Mutex;
+
+use crate::plane::ClusterControl;
 
 pub(crate) use sync::merge_libraries;
 pub use sync::{adopt, announce, on_view_change};
@@ -31,6 +35,12 @@ pub async fn applied_everywhere(cluster: &crate::Cluster) {
     if let Some(node) = cluster.search.get() {
         node.applied_everywhere().await;
     }
+}
+
+/// Waits until the users and settings in this node's view survive a restart. A node must do this before it confirms them.
+pub(crate) async fn saved(engine: &Engine, plane: &dyn ClusterControl) {
+    let is_saved = || (!plane.has_unsaved_settings()).then_some(());
+    engine.waits.notifier(WaitReason::Cluster).until(is_saved).await;
 }
 
 /// A node's local bookkeeping for cluster-wide state.

@@ -431,6 +431,10 @@ impl ClusterControl for RaftControlPlane {
         links
     }
 
+    fn has_unsaved_settings(&self) -> bool {
+        self.handle.has_unsaved_settings()
+    }
+
     fn group(&self) -> GroupStatus {
         let status = self.handle.status();
         let [sent, received, dropped, _] = self.handle.traffic();

@@ -156,6 +156,10 @@ pub trait ClusterControl: ControlPlane {
     /// Returns the status of the Raft group.
     fn group(&self) -> GroupStatus;
 
+    /// Returns `true` while the users or settings in the view may not survive a restart. `WaitReason::Cluster` is woken
+    /// when that ends.
+    fn has_unsaved_settings(&self) -> bool;
+
     /// Reports the state of this node's data, and its settings that decide failovers. Call this several times per
     /// failover time.
     fn report(&self, report: DataPlaneReport, profile: FailoverProfile);

@@ -11,7 +11,7 @@ use holdfast_cluster_state::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::calls::{CallService, Request};
-use crate::cluster_wide::rights;
+use crate::cluster_wide::{self, rights};
 use crate::plane::PlaneError;
 use crate::{Cluster, slot_owner};
 
@@ -25,7 +25,7 @@ pub(crate) enum NodeRequest {
     GiveSlot { slot: u16, to: String },
     /// Only applies the cluster state.
     ApplyState,
-    /// Applies the cluster state, or else does not trust its users before it has.
+    /// Applies and saves the cluster state, or else does not trust its users before it has.
     ApplyUsers,
     /// Fails if a client without a password must not change users, because the node's configuration protects `user`.
     /// `password` is the hash of one that the client knows, in hex.
@@ -71,17 +71,16 @@ pub(crate) async fn respond(
     cluster: Arc<Cluster>,
     AtRevision(revision, request): AtRevision,
 ) -> Result<u64, String> {
-    let is_excused = match request {
-        NodeRequest::GiveSlot { .. } | NodeRequest::ApplyState => false,
+    match request {
+        NodeRequest::GiveSlot { .. } | NodeRequest::ApplyState => apply_up_to(&cluster, revision).await,
         NodeRequest::ApplyUsers => {
-            let applied = tokio::time::timeout(CATCH_UP_TIME, apply_up_to(&cluster, revision)).await;
-            applied.is_err() && rights::stays_without_lease(&cluster.engine)
+            let applied = tokio::time::timeout(CATCH_UP_TIME, apply_and_save(&cluster, revision)).await;
+            if applied.is_err() && !rights::stays_without_lease(&cluster.engine) {
+                apply_and_save(&cluster, revision).await;
+            }
         }
         // A node that is behind must be able to object too.
-        NodeRequest::CheckOpenUser { .. } => true,
-    };
-    if !is_excused {
-        apply_up_to(&cluster, revision).await;
+        NodeRequest::CheckOpenUser { .. } => {}
     }
     match perform(Arc::clone(&cluster), request).await {
         Ok(()) => Ok(cluster.view().state.revision),
@@ -103,6 +102,11 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
         }
         NodeRequest::ApplyState | NodeRequest::ApplyUsers => Ok(()),
     }
+}
+
+async fn apply_and_save(cluster: &Cluster, revision: u64) {
+    apply_up_to(cluster, revision).await;
+    cluster_wide::saved(&cluster.engine, &*cluster.plane).await;
 }
 
 async fn apply_up_to(cluster: &Cluster, revision: u64) {

@@ -216,6 +216,10 @@ impl ClusterControl for InMemoryControlPlane {
         Vec::new()
     }
 
+    fn has_unsaved_settings(&self) -> bool {
+        false
+    }
+
     fn group(&self) -> GroupStatus {
         let view = self.view.get();
         GroupStatus {

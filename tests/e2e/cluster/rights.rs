@@ -394,3 +394,20 @@ fn a_node_that_joins_ends_the_logins_that_the_cluster_does_not_accept() -> Resul
     ensure!(text(&mut app, "PING")? == "+PONG");
     Ok(())
 }
+
+#[test]
+fn a_confirmed_password_survives_the_crash_of_all_nodes() -> Result<()> {
+    // The periodic write of the commit index is rare with this failover time.
+    let directives = [("cluster-failover-time", "5000")];
+    for count in [1, 3] {
+        let mut nodes = Cluster::without_slots(count, &directives)?;
+        nodes[0].ok("ACL SETUSER default >pw")?;
+        (0..count).for_each(|node| nodes.kill(node));
+        for node in 0..count {
+            nodes.restart_node(node)?;
+            ensure_refused(&mut nodes[node].connect()?, "PING")?;
+            nodes.kill(node);
+        }
+    }
+    Ok(())
+}

@@ -140,10 +140,10 @@ impl ConsensusEngine {
         }
     }
 
-    /// Syncs the commit index, unless another write has done so or is still running. Raft does not need this. But a node
+    /// Syncs the commit index, unless another write has done so. Raft does not need this. But a node
     /// that restarts without a leader enforces the users of its last committed entry, and those must not be outdated.
     pub(super) fn write_commit(&mut self) {
-        if self.persisted_number == self.persist_number && std::mem::take(&mut self.commit_unwritten) {
+        if std::mem::take(&mut self.commit_unwritten) {
             let hard_state = Some(wire::encode_hard_state(&self.raft.store().hard_state));
             self.write(Persist {
                 hard_state,
@@ -250,6 +250,7 @@ impl ConsensusEngine {
             Ok((mut state, losses)) => {
                 state.index = snapshot.get_metadata().index;
                 self.installed = Some(state.index);
+                self.has_changed_settings = true;
                 if state.era > self.state.era && !self.state.nodes.is_empty() && !self.state.is_forming_fork()
                 {
                     self.out.events.push(ConsensusEvent::Recovered);
@@ -370,15 +371,14 @@ impl ConsensusEngine {
                 }
                 ClusterChange::FeatureLevel(level) => self.require_level(*level),
                 ClusterChange::Moved(id) => self.adopt_addresses(|node| node == id),
+                ClusterChange::Acl(_) | ClusterChange::Setting(_) => self.has_changed_settings = true,
                 ClusterChange::Voters
                 | ClusterChange::Marks
                 | ClusterChange::InSync(_)
                 | ClusterChange::History(_)
                 | ClusterChange::Profile(_)
                 | ClusterChange::Migration(_)
-                | ClusterChange::Acl(_)
                 | ClusterChange::Functions
-                | ClusterChange::Setting(_)
                 | ClusterChange::Definitions
                 | ClusterChange::Intent
                 | ClusterChange::Former => {}

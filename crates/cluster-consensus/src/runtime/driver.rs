@@ -210,6 +210,16 @@ impl Driver {
             // Ignore the error. Sending fails only if the log thread has exited, and in that case the driver stops too.
             let _ = self.writer.send(persist);
         }
+        // This precedes the view, so that a reader of the new view does not take it for saved.
+        let is_unsaved = self.engine.has_unsaved_settings();
+        if self
+            .shared
+            .has_unsaved_settings
+            .swap(is_unsaved, Ordering::SeqCst)
+            && !is_unsaved
+        {
+            self.changed.notify();
+        }
         let ends = output.leases.into_iter().flat_map(|leases| {
             [
                 (&self.shared.lease_until, leases.both_until_ms),

@@ -32,6 +32,8 @@ pub(super) struct DriverShared {
     pub contact_at: AtomicU64,
     /// True if the view may be missing committed changes.
     pub is_behind: AtomicBool,
+    /// True while the users or settings in the view may not survive a restart.
+    pub has_unsaved_settings: AtomicBool,
     pub status: Mutex<ConsensusStatus>,
     /// True if the last attempt to write the log failed.
     pub is_log_failing: AtomicBool,
@@ -150,6 +152,12 @@ impl ClusterHandle {
     /// Returns `true` if there may be committed changes that the view does not show yet.
     pub fn is_behind(&self) -> bool {
         self.shared.is_behind.load(Ordering::Relaxed)
+    }
+
+    /// Returns `true` while the users or settings in the view may not survive a restart. The notifier
+    /// [`RuntimeOptions::changed`](super::RuntimeOptions::changed) reports the end of that.
+    pub fn has_unsaved_settings(&self) -> bool {
+        self.shared.has_unsaved_settings.load(Ordering::SeqCst)
     }
 
     /// Proposes a change and waits until it is applied on this node.

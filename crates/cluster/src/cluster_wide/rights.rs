@@ -78,6 +78,7 @@ pub async fn in_effect_everywhere(cluster: &Arc<Cluster>) {
     let waits: Vec<_> = others
         .map(|node| control::spawn_owned(wait_for_node(Arc::clone(cluster), *node, longest)))
         .collect();
+    let _disk_has_failed = tokio::time::timeout(longest, super::saved(engine, &*cluster.plane)).await;
     for wait in waits {
         let _ends_only_at_shutdown = wait.await;
     }

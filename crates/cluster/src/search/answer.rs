@@ -34,6 +34,7 @@ impl SearchNode {
                 let has_arrived = || (self.routing.view().state.index >= index).then_some(());
                 self.view_changed.until(has_arrived).await;
                 self.view_owner.applied().await;
+                crate::cluster_wide::saved(&self.engine, &*self.plane).await;
                 Ok(done)
             }
             NodeRequest::Query {
