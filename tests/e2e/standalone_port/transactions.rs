@@ -191,6 +191,24 @@ fn a_script_over_shards_does_not_break_its_own_watch() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_login_that_the_entry_node_refuses_gives_a_forwarded_block_no_rights() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(1, 1))?;
+    let (client, owner) = (&mut cluster.connect_standalone(1)?, &mut own_port(&cluster, 0)?);
+    expect(owner, &[("ACL SETUSER app on >p ~{b}app +@all -@admin", "+OK")])?;
+    expect(
+        &mut own_port(&cluster, 1)?,
+        &[("CONFIG SET requirepass strong", "+OK")],
+    )?;
+    expect(client, &[("AUTH app p", "+OK")])?;
+    let script = "EVAL return(redis.call(ARGV[1],ARGV[2],1)) 1 {b}app SET b";
+    let reply = run_block(client, &["AUTH default guess", "AUTH nobody x", script])?;
+    expect(owner, &[("EXISTS b", ":0")])?;
+    assert!(reply.contains("may follow AUTH"), "{reply}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn no_command_over_shards_runs_with_the_rights_from_before_a_login() -> Result<()> {
     let cluster = Cluster::start(Setup::standalone(2, 0))?;
     let client = &mut cluster.connect_standalone(0)?;

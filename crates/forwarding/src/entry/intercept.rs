@@ -140,6 +140,13 @@ impl Entry {
                 false => self.stall(Pace::Draining),
             };
         }
+        let slot = match is_exec && has_command_after_login(session) {
+            true => Err(
+                "ERR No other command may follow AUTH or HELLO in a transaction that needs other nodes"
+                    .into(),
+            ),
+            false => slot,
+        };
         let is_admitted = session.admit_relayed(entry, plan.frame, w);
         // A node that is cut off refuses a request before it looks for the owner.
         if !is_admitted && !session.engine.acl.lease.is_valid(w.steady_ms) {
@@ -578,6 +585,16 @@ impl Entry {
             ..Request::default()
         });
     }
+}
+
+/// Returns `true` if a queued command would run as a user that this node has not checked. Logins differ between nodes, and this
+/// node runs a forwarded one only after the commit.
+fn has_command_after_login(session: &Session) -> bool {
+    let queued = session.multi.iter().flat_map(|multi| &multi.queue);
+    queued
+        .map(|(entry, _)| entry.is(Flags::NO_AUTH))
+        .skip_while(|is_login| !is_login)
+        .any(|is_login| !is_login)
 }
 
 /// Returns `true` if a request must wait for other primaries, although its keys are on this node. Only a guest can do that.

@@ -96,12 +96,6 @@ impl Guest {
                 w,
             );
         }
-        // A login would run after the commit, too late for the commands behind it.
-        let mut from_login = commands.iter().skip_while(|(entry, _)| !entry.is(Flags::NO_AUTH));
-        if from_login.any(|(entry, _)| !entry.is(Flags::NO_AUTH)) {
-            let error = "ERR No other command may follow AUTH or HELLO in a request over several shards";
-            return fail_request(error, is_exec, w);
-        }
         let denials = if is_exec { denials(session, w) } else { Vec::new() };
         // SCRIPT LOAD runs after the commit, too late for an EVALSHA behind it.
         for ((entry, owned), _) in commands
