@@ -122,6 +122,27 @@ impl CatalogEntryKind {
     }
 }
 
+/// Returns the entries with the idle limit of each TEMPORARY index removed, and warns of those.
+///
+/// A cluster does this before it adopts definitions from a node's files. They may have been dropped since, or belong to other
+/// data, and an index that expires deletes all keys with its prefixes.
+pub fn without_idle_limits(entries: &CatalogEntries) -> CatalogEntries {
+    let mut changed = entries.clone();
+    for (name, value) in CatalogEntryKind::Index.entries(entries) {
+        if let Ok(mut record) = IndexRecord::decode(value)
+            && record.definition.idle_limit_s.take().is_some()
+        {
+            tracing::warn!(
+                "Search index {} is no longer TEMPORARY, because it does not come from this cluster. Drop it when you \
+                 no longer need it",
+                record.definition.name
+            );
+            changed.insert(CatalogEntryKind::Index.entry_name(name), record.encode());
+        }
+    }
+    changed
+}
+
 impl IndexRecord {
     pub(crate) fn decode(value: &[u8]) -> Result<Self, CatalogError> {
         let stored: StoredIndex<'_> = postcard::from_bytes(value).map_err(|_| CatalogError::Damaged)?;

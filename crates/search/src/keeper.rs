@@ -270,7 +270,7 @@ impl DefinitionKeeper for CatalogKeeper {
     }
 
     fn save(&self) -> Vec<u8> {
-        saved::to_commands(&self.catalog())
+        saved::to_commands(&self.catalog(), self.cluster.get().is_some())
     }
 
     fn covers(&self, db: u32, key: &[u8]) -> bool {

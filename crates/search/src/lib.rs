@@ -49,7 +49,7 @@ pub use distributed::{
 };
 pub use documents::DOCUMENT_COMMANDS;
 pub use draft::{ChangeOutcome, EntryEdit};
-pub use entries::{CatalogEntries, CatalogError, DictionaryTerms};
+pub use entries::{CatalogEntries, CatalogError, DictionaryTerms, without_idle_limits};
 pub use live::{INDEXED_DB, LiveIndex};
 pub use progress::BuildReason;
 pub use report::IndexReport;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_engine::definitions::GraphChunks;
 use holdfast_resp::{RespValue, decode_value, encode_command};
 use holdfast_search_index::GraphCursor;
+use holdfast_search_query::schema::IndexDefinition;
 
 use crate::catalog::SearchCatalog;
 use crate::change::CatalogChange;
@@ -16,11 +17,16 @@ use crate::entries::{CatalogEntries, CatalogError};
 
 /// Returns the commands that recreate a catalog. They are idempotent, because an interrupted restore may run them
 /// twice.
-pub(crate) fn to_commands(catalog: &SearchCatalog) -> Vec<u8> {
+///
+/// A cluster does not log the drop of an index, so a server that gets these commands from one may never learn of it. They therefore
+/// omit TEMPORARY if `is_in_cluster`, because the expiry would delete keys that the index has never covered.
+pub(crate) fn to_commands(catalog: &SearchCatalog, is_in_cluster: bool) -> Vec<u8> {
     let mut out = Vec::new();
     let mut put = |head: &[&[u8]], tail: Vec<&[u8]>| encode_command(&mut out, &[head, &tail].concat());
     for index in catalog.indexes() {
-        let (name, arguments) = (index.definition.name.as_bytes(), index.definition.to_arguments());
+        let mut definition = IndexDefinition::clone(&index.definition);
+        definition.idle_limit_s.take_if(|_| is_in_cluster);
+        let (name, arguments) = (definition.name.as_bytes(), definition.to_arguments());
         put(
             &[b"FT._CREATEIFNX"],
             arguments.iter().map(Vec::as_slice).collect(),

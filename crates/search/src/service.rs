@@ -170,6 +170,8 @@ impl SearchService {
                 index.reset_idle_time();
             } else if index.has_expired(w.steady_ms) {
                 match self.keeper.cluster() {
+                    // The index is from this node's files, and loses its limit when the cluster adopts it.
+                    Some(cluster) if !cluster.has_definitions() => {}
                     Some(cluster) => changes::expire(self, &cluster, index),
                     None => self.drop_expired(w, index),
                 }

@@ -15,7 +15,7 @@ use holdfast_cluster_state::ClusterId;
 use holdfast_cluster_state::state::{ClusterEntry, ClusterState, Rejected, View};
 use holdfast_engine::session::ServerError;
 use holdfast_engine::wait::WaitReason;
-use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome};
+use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome, without_idle_limits};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -100,7 +100,7 @@ impl SearchNode {
             let state = Arc::clone(&self.routing.view().state);
             let committed = committed_entries(&state);
             let outcome = match state.definitions_index {
-                0 => edit(self.search.catalog().entries()),
+                0 => edit(&without_idle_limits(self.search.catalog().entries())),
                 1.. => edit(&committed),
             };
             let edits = outcome.iter().flat_map(|outcome| outcome.edits(&committed));
@@ -164,10 +164,9 @@ impl SearchNode {
     }
 
     fn own_definitions(&self) -> DefinitionChanges {
-        let catalog = self.search.catalog();
-        let entries = catalog.entries().iter();
-        entries
-            .map(|(name, value)| (name.clone().into(), Some(Bytes::from_owner(Arc::clone(value)))))
+        without_idle_limits(self.search.catalog().entries())
+            .into_iter()
+            .map(|(name, value)| (name.into(), Some(Bytes::from_owner(value))))
             .collect()
     }
 }

@@ -156,6 +156,27 @@ fn the_first_definitions_come_from_the_files() -> Result<()> {
     })
 }
 
+#[test]
+fn an_index_stops_being_temporary_when_it_enters_or_leaves_a_cluster() -> Result<()> {
+    let mut nodes = Cluster::single(&[("cluster-enabled", "no")])?;
+    for (name, is_next_in_cluster) in [("entering", "yes"), ("leaving", "no")] {
+        nodes[0].ok(&format!("FT.CREATE {name} TEMPORARY 4 SCHEMA t TEXT"))?;
+        nodes[0].ok("SAVE")?;
+        nodes.set_at_next_start(0, "cluster-enabled", is_next_in_cluster);
+        nodes.restart_on_new_port(0)?;
+        if is_next_in_cluster == "yes" {
+            nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+        }
+        wait_until("the node serves", || {
+            Ok(nodes[0].ok("FT.CREATE timer TEMPORARY 5 SCHEMA t TEXT").is_ok())
+        })?;
+        let exists = |name| anyhow::Ok(says(&nodes[0].call(&["FT._LIST"])?, name));
+        wait_until("the later index has expired", || Ok(!exists("timer")?))?;
+        assert!(exists(name)?, "{name}");
+    }
+    Ok(())
+}
+
 /// Sends a command to every primary before reading any reply, so that the commands run concurrently.
 fn at_once(cluster: &Cluster, command: impl Fn(usize) -> String) -> Result<Vec<Reply>> {
     let primaries = cluster.primaries();
