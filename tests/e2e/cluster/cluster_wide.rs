@@ -259,6 +259,30 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
 }
 
 #[test]
+fn a_kill_during_the_adoption_of_libraries_loses_none() -> Result<()> {
+    const COUNT: usize = 300;
+    let mut nodes = Cluster::single(&[("cluster-enabled", "no")])?;
+    for n in 0..COUNT {
+        let code = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() return 1 end)");
+        nodes[0].text(&["FUNCTION", "LOAD", &code])?;
+    }
+    nodes[0].ok("SAVE")?;
+    nodes.set_at_next_start(0, "cluster-enabled", "yes");
+    nodes.restart_on_new_port(0)?;
+    let state = nodes.data_dir(0).join("nodes.conf");
+    let library = b"register_function";
+    wait_until("a library is in the cluster state", || {
+        Ok(std::fs::read(&state)?
+            .windows(library.len())
+            .any(|part| part == library))
+    })?;
+    nodes.restart_on_new_port(0)?;
+    nodes[0].text(&["FUNCTION", "LOAD", OTHER])?;
+    assert_eq!(libraries(&nodes[0])?.len(), COUNT + 1);
+    Ok(())
+}
+
+#[test]
 fn only_selected_settings_are_cluster_wide() -> Result<()> {
     let mut nodes = Cluster::without_slots(3, &[])?;
     nodes.kill(2);

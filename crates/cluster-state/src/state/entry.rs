@@ -349,7 +349,11 @@ impl ClusterEntry {
     pub fn can_be_guarded(&self) -> bool {
         matches!(
             self,
-            Self::SetIntent(_) | Self::SetReplica { .. } | Self::Detach { .. } | Self::MigrationBegin { .. }
+            Self::SetIntent(_)
+                | Self::SetReplica { .. }
+                | Self::Detach { .. }
+                | Self::MigrationBegin { .. }
+                | Self::ReplaceFunctions { .. }
         ) || self.user().is_some()
     }
 

@@ -135,11 +135,9 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         wanted.is_some_and(|code| code[..] == library.code[..])
     };
     let fresh = read(engine, &state.functions, &now);
-    let keeps_more = memory.adopting.load(Ordering::Acquire);
     let gone: Vec<Vec<u8>> = now
         .iter()
         .filter(|library| !is_wanted(library))
-        .filter(|library| !keeps_more || state.functions.contains_key(&library.name[..]))
         .map(|library| library.name.clone())
         .collect();
     if fresh.is_empty() && gone.is_empty() {

@@ -1,11 +1,11 @@
 //! Applies the cluster's users, functions and settings to this node. If this node loaded function libraries at startup,
 //! this module also proposes them to the cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use holdfast_base_threads::control;
-use holdfast_cluster_state::state::{ClusterEntry, View};
+use holdfast_cluster_state::state::{ClusterEntry, Rejected, View};
 
 use super::{functions, rights, settings, users};
 use crate::Cluster;
@@ -76,22 +76,28 @@ pub fn announce(cluster: &Arc<Cluster>) {
 /// # Errors
 /// Returns an error if a proposal fails.
 pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
-    propose(
-        cluster,
-        functions::libraries_to_adopt(&cluster.engine, &cluster.view()),
-    )
-    .await
+    let libraries = BTreeMap::from_iter(functions::libraries_to_adopt(&cluster.engine, &cluster.view()));
+    if libraries.is_empty() {
+        return Ok(());
+    }
+    // One entry has them all, because a node discards its other libraries after the first.
+    let entry = ClusterEntry::Guarded {
+        revision: 0,
+        entry: Box::new(ClusterEntry::ReplaceFunctions { libraries }),
+    };
+    let outcome = cluster.plane().propose(entry).await;
+    cluster.view_owner.applied().await;
+    match outcome {
+        Ok(_) | Err(PlaneError::Rejected(Rejected::StateChanged, _)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Adds this node's function libraries to the cluster state. A library is skipped if the state already has one with
 /// that name. This is needed when a Redis Cluster is converted, because each of its primaries can have different
 /// libraries.
 pub(crate) async fn merge_libraries(cluster: &Cluster) -> Result<(), PlaneError> {
-    propose(cluster, functions::local_only(&cluster.engine, &cluster.view())).await
-}
-
-async fn propose(cluster: &Cluster, libraries: Vec<(Bytes, Bytes)>) -> Result<(), PlaneError> {
-    for (library, code) in libraries {
+    for (library, code) in functions::local_only(&cluster.engine, &cluster.view()) {
         let code = Some(code);
         cluster
             .plane()

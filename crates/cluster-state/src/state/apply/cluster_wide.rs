@@ -51,8 +51,11 @@ impl ClusterState {
     }
 
     /// Returns the revision that [`ClusterEntry::Guarded`] must name for `entry`. For a change of a user, it is a hash of
-    /// that user's rules, so that other changes cause no conflict.
+    /// that user's rules, so that other changes cause no conflict. For libraries, it is `functions_index`.
     pub fn revision_for(&self, entry: &ClusterEntry) -> u64 {
+        if matches!(entry, ClusterEntry::ReplaceFunctions { .. }) {
+            return self.functions_index;
+        }
         entry.user().map_or(self.revision, |user| {
             self.acl
                 .get(user)
