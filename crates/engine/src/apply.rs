@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_acl::Login;
 use holdfast_commands::args::Args;
+use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_resp::{Frame, OwnedFrame, Proto, parse_i64};
 use holdfast_storage::cold::ColdError;
@@ -51,6 +52,11 @@ pub enum ApplyError {
     /// The command needs a value that cannot be read from disk. Unlike other failures, this one is never harmless.
     #[error("a command failed: {0}")]
     Unreadable(ColdError),
+    /// The command uses a database that this server lacks. The commands behind it would change another one.
+    #[error(
+        "a command uses a database that this server does not have. Raise `databases`, or `cluster-databases` in a cluster"
+    )]
+    NoDatabase,
     /// A transaction exceeds the size limit.
     #[error("a transaction of more than {MAX_QUEUED_BYTES} bytes")]
     TooLong,
@@ -86,6 +92,8 @@ pub struct Applier {
     w: Worker,
     session: Session,
     queue: Option<LoggedTransaction>,
+    /// True after a SELECT of a missing database, until the next SELECT.
+    lacks_database: bool,
     in_batch: usize,
     /// A flag that tells the applier to stop. The thread that sets it must hold all stripe locks.
     stop: Option<Arc<AtomicBool>>,
@@ -136,6 +144,7 @@ impl Applier {
             w,
             session,
             queue: None,
+            lacks_database: false,
             in_batch: 0,
             stop: None,
             skipped: 0,
@@ -158,8 +167,9 @@ impl Applier {
     /// # Errors
     /// Returns an error if the database does not exist.
     pub fn select(&mut self, db: u32) -> Result<(), ApplyError> {
-        if db >= self.w.engine.keyspace.databases() {
-            return Err(failed("select", "ERR DB index is out of range"));
+        self.lacks_database = db >= self.w.engine.keyspace.databases();
+        if self.lacks_database {
+            return Err(ApplyError::NoDatabase);
         }
         self.session.select(db);
         Ok(())
@@ -310,6 +320,7 @@ impl Applier {
                 Ok(())
             }
             LogRole::Ordinary if !entry.may_be_logged() => self.skip(entry, raw),
+            LogRole::Ordinary if self.lacks_database => self.skip_command(ApplyError::NoDatabase, raw),
             LogRole::Ordinary | LogRole::Select if self.queue.is_some() => self.enqueue(entry, frame, raw),
             LogRole::Select => {
                 let db = parse_i64(frame.arg(1)).and_then(|db| u32::try_from(db).ok());
@@ -453,6 +464,10 @@ impl Applier {
                 Run::Server(_) => self.serve(entry, frame, Some(&mut *locked)),
                 Run::Container => Err(wrong_arity(entry)),
             };
+            if one == Err(ApplyError::NoDatabase) {
+                self.lacks_database = true;
+                return one;
+            }
             if result.is_ok() || matches!(one, Err(ApplyError::Unreadable(_))) {
                 result = one;
             }
@@ -641,6 +656,9 @@ fn wrong_arity(entry: &CommandEntry) -> ApplyError {
 }
 
 fn failed(command: &str, text: &str) -> ApplyError {
+    if text == CmdError::DbIndex.to_string() {
+        return ApplyError::NoDatabase;
+    }
     ApplyError::Failed {
         command: command.to_owned(),
         text: text.to_owned(),

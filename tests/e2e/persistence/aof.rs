@@ -746,3 +746,18 @@ fn a_rewrite_that_ends_with_the_append_only_file_has_not_failed() -> Result<()> 
     }
     rewritten(&mut client)
 }
+
+#[test]
+fn a_server_does_not_start_without_a_database_of_its_file() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let server = start(Role::Subject, dir.path())?;
+    let mut client = server.connect()?;
+    for command in ["SET k zero", "SELECT 9", "SET k nine"] {
+        assert_eq!(client.command(command)?, Reply::ok());
+    }
+    drop(server);
+    let started = Server::start(Role::Subject, &options(dir.path()).directive("databases", "4"));
+    let error = started.err().context("the server has started")?;
+    ensure!(format!("{error:#}").contains("Raise `databases`"), "{error:#}");
+    Ok(())
+}

@@ -518,7 +518,12 @@ impl Loader<'_, '_> {
         self.load_delay.key(self.progress);
         match applied {
             Ok(()) => Ok(()),
-            Err(error @ (ApplyError::Unknown(_) | ApplyError::TooLong | ApplyError::Stopped)) => Err(error),
+            Err(
+                error @ (ApplyError::Unknown(_)
+                | ApplyError::NoDatabase
+                | ApplyError::TooLong
+                | ApplyError::Stopped),
+            ) => Err(error),
             Err(error @ ApplyError::Unreadable(_))
                 if !self.persistence.engine.config.tier_skip_unreadable() =>
             {

@@ -218,6 +218,7 @@ impl Mirror<'_> {
             Err(
                 error @ (ApplyError::Unknown(_)
                 | ApplyError::Failed { .. }
+                | ApplyError::NoDatabase
                 | ApplyError::TooLong
                 | ApplyError::Unreadable(_)),
             ) => {
@@ -231,7 +232,7 @@ impl Mirror<'_> {
         let replication = self.replication;
         // A cluster never ignores a failure, because it could promote this replica without the write.
         if self.is_cluster
-            || matches!(error, ApplyError::Unreadable(_))
+            || matches!(error, ApplyError::Unreadable(_) | ApplyError::NoDatabase)
             || replication.engine.config.propagation_error_behavior() != PropagationErrors::Ignore
         {
             self.has_failed = true;

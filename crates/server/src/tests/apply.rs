@@ -117,12 +117,28 @@ fn replay_ignores_acl_maxmemory_and_pause() {
 }
 
 #[test]
+fn no_command_for_a_missing_database_changes_another_one() {
+    let mut fixture = ServerFixture::new();
+    let mut a = applier(&fixture, Source::Replay);
+    for (log, failures) in [
+        ("SELECT 99\nSET k other", 2),
+        ("MULTI\nSELECT 99\nSET k other\nEXEC\nSET k other", 2),
+        ("MOVE k 99", 1),
+    ] {
+        let errors = apply(&mut a, &format!("SELECT 0\nSET k v\n{log}"));
+        assert_eq!(errors, vec![ApplyError::NoDatabase; failures], "{log}");
+        let mut s = fixture.session();
+        assert_eq!(fixture.run(&mut s, "GET k"), "$1 v ");
+    }
+}
+
+#[test]
 fn failed_command_is_reported_and_replay_continues() {
     let mut fixture = ServerFixture::new();
     let mut a = applier(&fixture, Source::Replay);
     let errors = apply(
         &mut a,
-        "SET k v\nLPUSH k x\nGET\nSELECT 99\nSELECT x\nEXEC\nMULTI\nNOSUCH\nSET k w\nEXEC\nMULTI\nLPUSH k x\nSET n 1\nEXEC",
+        "SET k v\nLPUSH k x\nGET\nEXEC\nMULTI\nNOSUCH\nSET k w\nEXEC\nMULTI\nLPUSH k x\nSET n 1\nEXEC",
     );
     let names: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(
@@ -130,8 +146,6 @@ fn failed_command_is_reported_and_replay_continues() {
         [
             "the command 'lpush' failed: WRONGTYPE Operation against a key holding the wrong kind of value",
             "the command 'get' failed: ERR wrong number of arguments",
-            "the command 'select' failed: ERR DB index is out of range",
-            "the command 'select' failed: ERR DB index is out of range",
             "the command 'exec' failed: ERR EXEC without MULTI",
             "Unknown command 'NOSUCH'",
             "Unknown command 'NOSUCH'",
