@@ -18,8 +18,6 @@ use crate::numbers::{Random, c_int, sha1_hex};
 use crate::reply::{self, ReplyFieldNames};
 use crate::{strings, values};
 
-/// Maximum time that a library's code may run during loading.
-const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often a running script asks the server whether it must abort.
 const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The argument buffer is reused up to this size, in bytes. A larger buffer is freed.
@@ -47,7 +45,7 @@ pub(crate) struct ApiState {
     pub(crate) memory_limit: Cell<usize>,
     /// The size of the Lua state when it got that limit, in bytes.
     pub(crate) reported_bytes: Cell<usize>,
-    /// State of the library that is being loaded, if any: the start time and the functions registered so far.
+    /// State of the library that is being loaded, if any: its deadline and the functions registered so far.
     pub(crate) loading: RefCell<Option<(Instant, Vec<Registered>)>>,
     /// True if loading a function library took too long.
     pub(crate) timed_out: Cell<bool>,
@@ -73,9 +71,9 @@ impl ApiState {
     /// Returns an error if the running code must be aborted. Called by the Lua hook.
     pub(crate) fn tick(&self, lua: &Lua) -> mlua::Result<()> {
         if let Ok(loading) = self.loading.try_borrow()
-            && let Some((since, _)) = &*loading
+            && let Some((deadline, _)) = &*loading
         {
-            if self.timed_out.get() || since.elapsed() > LOAD_TIMEOUT {
+            if self.timed_out.get() || Instant::now() > *deadline {
                 self.timed_out.set(true);
                 self.dying.set(true);
                 return Err(stop());

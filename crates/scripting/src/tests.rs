@@ -506,8 +506,13 @@ fn log_lines() {
 }
 
 fn load(vm: &Vm, body: &str) -> Result<Vec<Registered>, String> {
-    vm.load_library(format!("\n{body}").as_bytes(), LIMIT, &mut Strings::default())
-        .map_err(|e| e.to_string())
+    vm.load_library(
+        format!("\n{body}").as_bytes(),
+        LIMIT,
+        std::time::Duration::from_millis(500),
+        &mut Strings::default(),
+    )
+    .map_err(|e| e.to_string())
 }
 
 #[test]

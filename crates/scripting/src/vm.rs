@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_resp::{Proto, Reply};
 use mlua::chunk::ChunkMode;
@@ -322,6 +322,7 @@ impl Vm {
         &self,
         body: &[u8],
         memory_limit: usize,
+        time_limit: Duration,
         host: &mut dyn Host,
     ) -> Result<Vec<Registered>, LibraryLoadError> {
         let code = self
@@ -329,7 +330,7 @@ impl Vm {
             .map_err(LibraryLoadError::Compile)?;
         self.set_loading(true)?;
         self.state.timed_out.set(false);
-        *self.state.loading.borrow_mut() = Some((Instant::now(), Vec::new()));
+        *self.state.loading.borrow_mut() = Some((Instant::now() + time_limit, Vec::new()));
         self.limit(memory_limit);
         let result = host::lend(host, || self.load.call::<(bool, Value)>(code));
         self.limit(0);

@@ -472,6 +472,32 @@ fn a_saved_library_loads_with_a_lower_memory_limit() -> Result<()> {
 }
 
 #[test]
+fn a_logged_library_loads_although_a_client_would_get_a_timeout() -> Result<()> {
+    let library = |steps: u64| {
+        format!(
+            "#!lua name=slow\nfor i = 1, {steps} do end\nredis.register_function('f', function() return 1 end)"
+        )
+    };
+    let server = start(&Options::new())?;
+    let (mut client, mut steps) = (connect(&server)?, 1 << 20);
+    while !client
+        .call(&["FUNCTION", "LOAD", "REPLACE", &library(steps)])?
+        .is_error()
+    {
+        steps *= 2;
+    }
+    let (dir, code) = (tempfile::tempdir()?, library(steps));
+    let command = format!(
+        "*3\r\n$8\r\nFUNCTION\r\n$4\r\nLOAD\r\n${}\r\n{code}\r\n",
+        code.len()
+    );
+    std::fs::write(dir.path().join("appendonly.aof"), command)?;
+    let server = start(&Options::new().dir(dir.path()).directive("appendonly", "yes"))?;
+    assert_eq!(connect(&server)?.call(&["FCALL", "f", "0"])?, Reply::Integer(1));
+    Ok(())
+}
+
+#[test]
 fn the_libraries_of_one_payload_count_together() -> Result<()> {
     let options = Options::new().directive("io-threads", "2");
     let source = start(&options)?;

@@ -17,6 +17,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_base_memory::data::DataBytes;
 use holdfast_resp::{Frame, Reply};
@@ -408,7 +409,7 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
     let set = engine.scripts.libraries.get();
     local.vm.clear_functions();
     for library in set.iter() {
-        match load(local, &library.code, true, 0) {
+        match load(local, &library.code, true, LoadLimits::ACCEPTED) {
             Ok(functions) => local.vm.add_functions(functions),
             Err(error) => tracing::warn!(
                 library = %String::from_utf8_lossy(&library.name),
@@ -421,12 +422,36 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
     local.libraries = set;
 }
 
-/// Runs a library's code on this thread, with at most `limit` bytes. 0 means no limit.
-fn load(local: &Local, code: &[u8], quiet: bool, limit: usize) -> Result<Vec<Registered>, LibraryLoadError> {
+/// What a library's code may use while it loads.
+#[derive(Clone, Copy)]
+struct LoadLimits {
+    /// 0 means no limit.
+    bytes: usize,
+    time: Duration,
+}
+
+impl LoadLimits {
+    /// The time for a library that a client has sent, as in Redis.
+    const NEW_LIBRARY_TIME: Duration = Duration::from_millis(500);
+    /// The limits for a library that was accepted earlier, perhaps by a faster machine with more memory. Only a forged file
+    /// should reach them.
+    const ACCEPTED: Self = Self {
+        bytes: 0,
+        time: Duration::from_secs(60),
+    };
+}
+
+/// Runs a library's code on this thread.
+fn load(
+    local: &Local,
+    code: &[u8],
+    quiet: bool,
+    limits: LoadLimits,
+) -> Result<Vec<Registered>, LibraryLoadError> {
     let header = library_header(code).map_err(|e| LibraryLoadError::Compile(e.to_string()))?;
     local
         .vm
-        .load_library(header.body, limit, &mut LoadingHost { quiet })
+        .load_library(header.body, limits.bytes, limits.time, &mut LoadingHost { quiet })
 }
 
 /// Runs the code of a library that was accepted earlier, to discover its functions. `reserve-shares scripts` does not apply,
@@ -435,7 +460,7 @@ fn load(local: &Local, code: &[u8], quiet: bool, limit: usize) -> Result<Vec<Reg
 /// # Errors
 /// Returns an error if the code is not a valid library.
 pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
-    read_library_within(engine, code, 0)
+    read_library_within(engine, code, LoadLimits::ACCEPTED)
 }
 
 /// Like [`read_library`], for a library that a client has sent.
@@ -444,7 +469,11 @@ pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError
 /// Returns an error if the code is not a valid library, or exceeds `reserve-shares scripts`.
 pub fn read_new_library(w: &mut Worker, code: &[u8]) -> Result<Library, ServerError> {
     budget::room_to_compile(w, code).map_err(ServerError)?;
-    read_library_within(&w.engine, code, budget::limit(&w.engine)).inspect_err(|error| {
+    let limits = LoadLimits {
+        bytes: budget::limit(&w.engine),
+        time: LoadLimits::NEW_LIBRARY_TIME,
+    };
+    read_library_within(&w.engine, code, limits).inspect_err(|error| {
         if error.0.contains(OUT_OF_MEMORY) {
             w.command.fail_transaction(&error.0);
         }
@@ -478,7 +507,7 @@ pub fn check_room_for_libraries(
     Ok(())
 }
 
-fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Library, ServerError> {
+fn read_library_within(engine: &Engine, code: &[u8], limits: LoadLimits) -> Result<Library, ServerError> {
     let name = library_header(code)
         .map_err(|e| ServerError(format!("ERR {e}")))?
         .name
@@ -486,7 +515,7 @@ fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Lib
     // In the thread's own state, collecting older garbage would hide the library's size.
     let local = Local::new(&engine.scripts).map_err(ServerError)?;
     let before = local.vm.used_memory();
-    let registered = load(&local, code, false, limit);
+    let registered = load(&local, code, false, limits);
     local.vm.collect_large_garbage();
     let lua_bytes = local.vm.used_memory().saturating_sub(before);
     let function = |Registered {
