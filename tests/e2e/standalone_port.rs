@@ -6,6 +6,7 @@ mod failover;
 mod impaired_nodes;
 mod limits;
 mod many_shards;
+mod new_shards;
 mod one_server;
 mod one_shard;
 mod open_slots;

@@ -144,9 +144,11 @@ impl Session {
     #[inline]
     pub(crate) fn sees_other_nodes(&self, w: &mut Worker) -> bool {
         self.is_standalone
-            && w.router
-                .as_mut()
-                .is_some_and(|router| !router.view().has_one_owner())
+            && w.router.as_mut().is_some_and(|router| {
+                // A request can still reach a node that has given all its slots to the only owner.
+                let view = router.view();
+                !view.has_one_owner() || !view.group_owns(0)
+            })
     }
 
     fn client_mode(&self) -> ClientMode {

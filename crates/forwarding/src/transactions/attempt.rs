@@ -23,7 +23,7 @@ use holdfast_resp::Frame;
 use holdfast_storage::slot::key_slot;
 
 use super::effects::Effects;
-use super::messages::{self, Commands, Key, Outcome, ReadPart, ReadResult, Rejection, Step};
+use super::messages::{self, Commands, Key, Outcome, Ownership, ReadPart, ReadResult, Rejection, Step};
 use super::participant::TOO_LARGE;
 use super::{MIN_REQUEST_BYTES, max_request_bytes, still_fits, with_worker};
 use crate::placement::HOME_SLOT;
@@ -34,6 +34,9 @@ const TIMED_OUT: &str = "TRYAGAIN The request over several shards did not end wi
 /// A request starts again this many times because one of its keys has expired. A key that is renewed with a tiny TTL
 /// could otherwise keep it from ending.
 const MAX_OUTDATED_ATTEMPTS: u8 = 8;
+
+/// Delay before a request starts again because a participant has another view. Either node may be the one that lags.
+const VIEW_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Why an attempt ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,6 +213,11 @@ impl<'a> Attempt<'a> {
         let mut outcomes = HashMap::new();
         for (group, reply) in self.next_replies().await? {
             let result: ReadResult = postcard::from_bytes(&reply).map_err(|_| invalid_reply())?;
+            if result.is_misplaced {
+                let stop = self.restart().await;
+                tokio::time::sleep(VIEW_RETRY_DELAY).await;
+                return Err(stop);
+            }
             self.clocks.insert(group, result.now_ms);
             outcomes.insert(group, result.outcomes.into_iter());
             self.earlier.expiring.extend(result.expired);
@@ -224,8 +232,7 @@ impl<'a> Attempt<'a> {
             && self.earlier.outdated < MAX_OUTDATED_ATTEMPTS;
         self.earlier.outdated += u8::from(is_outdated);
         if is_outdated || self.earlier.expiring.len() > known_expiring {
-            self.request.restart();
-            return Err(self.next_replies().await.err().unwrap_or_else(invalid_reply));
+            return Err(self.restart().await);
         }
         let next = |group| {
             outcomes
@@ -235,6 +242,12 @@ impl<'a> Attempt<'a> {
         };
         let mut outcomes = order.iter().map(next).collect::<Result<Vec<_>, _>>()?;
         Ok(outcomes.split_off(checks))
+    }
+
+    /// Gives up the holds. Returns [`Stop::Retry`], unless the request has failed.
+    async fn restart(&mut self) -> Stop {
+        self.request.restart();
+        self.next_replies().await.err().unwrap_or_else(invalid_reply)
     }
 
     /// Keeps keyspace events for the owners of their keys.
@@ -363,7 +376,9 @@ impl<'a> Attempt<'a> {
                     .map(|(key, _)| key),
             ),
         };
+        let uses_node = steps.iter().any(|step| step.node.is_some());
         let mut part = ReadPart {
+            assumed: uses_node.then(|| Ownership::of(group, &self.view)),
             now_ms: self.clocks.get(&group).copied(),
             max_reply_bytes,
             ..ReadPart::default()

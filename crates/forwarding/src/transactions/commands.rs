@@ -21,7 +21,7 @@ use holdfast_resp::{Frame, OwnedFrame};
 
 pub(super) use self::elements::ElementRun;
 use super::attempt::{Attempt, Planned, Stop, invalid_reply, owner};
-use super::messages::{Call, Caller, Commands, Event, Key, Outcome, Step, Wait};
+use super::messages::{Call, Caller, Commands, Event, Key, Outcome, Step, Wait, groups_with_keys};
 use crate::merge;
 use crate::placement::{self, Placement};
 
@@ -298,7 +298,9 @@ impl Attempt<'_> {
             ) {
                 _ if command.entry.is(Flags::WRITE) => None,
                 (Placement::Primaries(merge), _) => Some((
-                    self.groups().map(|group| step(group, None)).collect(),
+                    groups_with_keys(&self.view)
+                        .map(|group| step(group, None))
+                        .collect(),
                     Combine::Merge(merge),
                 )),
                 (_, first) => {
@@ -312,13 +314,6 @@ impl Attempt<'_> {
                 }
             },
         )
-    }
-
-    fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.view
-            .groups_with_keys()
-            .iter()
-            .map(|group| GroupId(group.to_bytes()))
     }
 
     async fn run_batch(&mut self, batch: Batch, answers: &mut Vec<Answer>) -> Result<(), Stop> {

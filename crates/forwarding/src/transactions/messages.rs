@@ -8,6 +8,8 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use holdfast_cluster::in_sync::messages::OutgoingMessage;
+use holdfast_cluster_state::NodeGroupId;
+use holdfast_cluster_state::state::View;
 use holdfast_cluster_transactions::{GroupId, Message, TransactionId};
 use holdfast_commands::ctx::{KeyWait, TimeoutReply};
 use holdfast_engine::registry::{CommandEntry, Registry, Run};
@@ -64,7 +66,18 @@ pub(super) struct ReadPart {
     pub replay: Vec<Commands>,
     /// The size of the outcomes for which the coordinator has room, in bytes.
     pub max_reply_bytes: usize,
+    /// `Some` if a step uses the whole node.
+    pub assumed: Option<Ownership>,
     pub steps: Vec<Step>,
+}
+
+/// Where the coordinator takes the keys to be. A hold on a whole node names no slot, so it does not check that.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Ownership {
+    /// The ranges of the participant's slots. Its hold keeps a migration from taking them away.
+    slots: Vec<(u16, u16)>,
+    /// All node groups that may have keys.
+    groups: Vec<GroupId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,8 +130,10 @@ pub(crate) struct Caller {
     pub ignores_promises: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReadResult {
+    /// True if the participant disagrees with [`ReadPart::assumed`]. It has then run no step.
+    pub is_misplaced: bool,
     pub now_ms: i64,
     /// Those of [`ReadPart::new_keys`] that have expired since `now_ms`, or that have expired elements.
     pub expired: Vec<Key>,
@@ -196,6 +211,29 @@ impl CommitPart {
             false => postcard::from_bytes(part).map_err(|error| error.to_string()),
         }
     }
+}
+
+impl Ownership {
+    pub(super) fn of(group: GroupId, view: &View) -> Self {
+        Self {
+            slots: view.state.slots_of(NodeGroupId::from_bytes(group.0)).ranges(),
+            groups: groups_with_keys(view).collect(),
+        }
+    }
+
+    /// Returns `true` if the node with this view has all the slots, and knows of no further group with keys.
+    pub(super) fn agrees_with(&self, view: &View) -> bool {
+        let mut slots = self.slots.iter().flat_map(|(first, last)| *first..=*last);
+        slots.all(|slot| view.group_owns(slot))
+            && groups_with_keys(view).all(|group| self.groups.contains(&group))
+    }
+}
+
+/// Returns the node groups that may have keys.
+pub(super) fn groups_with_keys(view: &View) -> impl Iterator<Item = GroupId> {
+    view.groups_with_keys()
+        .iter()
+        .map(|group| GroupId(group.to_bytes()))
 }
 
 impl Key {

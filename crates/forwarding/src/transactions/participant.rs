@@ -199,7 +199,17 @@ impl Participant {
 
     /// Returns the encoded result.
     fn try_read(&self, part: &ReadPart, w: &mut Worker) -> Result<Vec<u8>, ReadError> {
-        let engine = &self.forwarding.engine;
+        let Forwarding { engine, cluster, .. } = &*self.forwarding;
+        if let Some(assumed) = &part.assumed {
+            if !assumed.agrees_with(&cluster.view()) {
+                return Ok(wire::encode(&ReadResult {
+                    is_misplaced: true,
+                    ..ReadResult::default()
+                }));
+            }
+            // The keys of a slot that has just arrived may still be hidden.
+            cluster.routing.update_hidden(&engine.keyspace.hidden);
+        }
         let mut replay = Vec::new();
         for effect in &part.replay {
             replay.extend(self.decode(effect)?);
@@ -314,6 +324,7 @@ impl Participant {
         drop(locked);
         execute::react(w);
         let result = wire::encode(&ReadResult {
+            is_misplaced: false,
             now_ms,
             valid_for_ms,
             expired,

@@ -14,7 +14,7 @@ use holdfast_resp::{Reply, RespValue, decode_value};
 
 use super::{Answer, Command, Links, targets};
 use crate::transactions::attempt::{Attempt, Planned, Stop, invalid_reply};
-use crate::transactions::messages::{Call, Caller, Commands, Key, Outcome, Step};
+use crate::transactions::messages::{Call, Caller, Commands, Key, Outcome, Step, groups_with_keys};
 use crate::transactions::with_worker;
 
 impl Attempt<'_> {
@@ -242,7 +242,7 @@ impl Attempt<'_> {
             reply.error(&error.to_string());
             return Ok(reply.into_inner().into());
         }
-        let groups: Vec<_> = self.groups().collect();
+        let groups: Vec<_> = groups_with_keys(&self.view).collect();
         let holds = groups.iter().map(|group| Planned {
             node: Some(Mode::Exclusive),
             ..Planned::new(*group, Step::Admit(command.call(command.encoded())), Vec::new())
