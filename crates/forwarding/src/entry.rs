@@ -255,6 +255,8 @@ impl Relay for Entry {
             (self.queue, self.guests, self.listening) = (Queue::default(), Vec::new(), None);
         }
         if self.queue.is_empty() {
+            // The next command must not find the keys of a watch that has ended, even if the output is full.
+            self.follow_unwatch(session);
             (self.pace, self.outage) = (Pace::Any, None);
         } else if self.pace == Pace::Full && self.queue.is_half_empty() {
             self.pace = Pace::Any;

@@ -164,6 +164,33 @@ fn watch_sees_the_writes_of_all_nodes() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_watch_behind_a_large_reply_to_exec_takes_effect() -> Result<()> {
+    let cluster = start()?;
+    let other = &mut cluster.connect_standalone(PRIMARY)?;
+    let client = &mut cluster.connect_standalone(REPLICA)?;
+    for bytes in [300_000, 900_000, 3_000_000] {
+        other.call(&["SET", "large", &"x".repeat(bytes)])?;
+        expect(client, &[("WATCH a", "+OK")])?;
+        let read = [
+            ("MULTI", "+OK"),
+            ("GET large", "+QUEUED"),
+            ("EXEC", "*1"),
+            ("WATCH a", "+OK"),
+        ];
+        expect_pipelined(client, &read)?;
+        expect(other, &[("SET a other", "+OK")])?;
+        let write = [
+            ("MULTI", "+OK"),
+            ("SET a mine", "+QUEUED"),
+            ("EXEC", "(nil array)"),
+        ];
+        expect_pipelined(client, &write)?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn messages_events_and_invalidations_arrive_once() -> Result<()> {
     let cluster = start()?;
     let writer = &mut cluster.connect_standalone(2)?;
