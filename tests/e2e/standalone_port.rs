@@ -17,6 +17,7 @@ mod several_clients;
 mod transaction_conflicts;
 mod transaction_faults;
 mod transactions;
+mod wait;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;

@@ -1020,6 +1020,8 @@ pub struct State {
     pub lossy_failovers: u64,
     #[prost(uint64, tag = "31")]
     pub removed_nodes: u64,
+    #[prost(uint64, tag = "32")]
+    pub unplanned_failovers: u64,
     #[prost(uint32, tag = "41")]
     pub feature_level: u32,
     #[prost(uint64, tag = "42")]

@@ -95,6 +95,8 @@ pub struct ClusterState {
     pub epoch: u64,
     /// Number of failovers that may have lost acknowledged writes ([`FailoverKind::Lossy`]).
     pub lossy_failovers: u64,
+    /// Number of failovers other than [`FailoverKind::Manual`]. They may have lost writes that did not wait for replicas.
+    pub unplanned_failovers: u64,
     /// Number of nodes that have ever been removed. It tells a node that it has missed a removal.
     pub removed_nodes: u64,
     /// 0 until the first recovery from a lost majority. Each recovery raises it. A state with a higher era replaces a
@@ -154,6 +156,7 @@ impl ClusterState {
             index: 0,
             epoch: 0,
             lossy_failovers: 0,
+            unplanned_failovers: 0,
             removed_nodes: 0,
             era: 0,
             fork: None,

@@ -4,6 +4,7 @@
 //! intercept  runs a command here, or turns it into requests       queue      the unanswered requests, in order
 //! sending    sends requests to guests, and keeps guests current   receiving  handles what the guests send
 //! reads      finds and splits optimistic reads                batches    sends a run of writes as a transaction
+//! unconfirmed  finds out whether WAIT may confirm the client's writes
 //! ```
 //!
 //! A command runs here only while the queue is empty. A request in the queue always runs in a guest, even if this node
@@ -17,6 +18,7 @@ mod queue;
 mod reads;
 mod receiving;
 mod sending;
+mod unconfirmed;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -41,6 +43,7 @@ use crate::transactions::messages::Key;
 use crate::wire::RequestHeader;
 use crate::{Forwarding, ForwardingStats};
 use queue::{Queue, SentRequests};
+use unconfirmed::UnconfirmedWrites;
 
 /// The delay before a request is sent again doubles up to this limit.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -75,6 +78,7 @@ pub(crate) struct Entry {
     watched: BTreeSet<Key>,
     /// The memory of `watched`, in bytes.
     watched_bytes: usize,
+    unconfirmed: UnconfirmedWrites,
     /// Which command may run next.
     pace: Pace,
     /// `Some` while requests cannot be sent.
@@ -156,6 +160,7 @@ impl Entry {
             home_version: 0,
             watched: BTreeSet::new(),
             watched_bytes: 0,
+            unconfirmed: UnconfirmedWrites::default(),
             pace: Pace::Any,
             outage: None,
             listening: None,

@@ -79,6 +79,8 @@ pub struct Forwarding {
     host: Weak<dyn Host>,
     transport: Box<dyn LinkTransport>,
     links: Links,
+    /// When this process began to accept links, in monotonic ms.
+    started_ms: i64,
     /// The guests on this node, by the id of their client.
     guests: Mutex<HashMap<u64, Option<RunningGuest>>>,
     /// Rises whenever the owner of slot 0 changes, or a link to it opens. See [`Self::announce_home`].
@@ -138,6 +140,7 @@ impl Forwarding {
             counters: (0..engine.rows.event_loops)
                 .map(|_| CounterRow::default())
                 .collect(),
+            started_ms: engine.steady_ms(),
             engine,
             cluster: Arc::clone(cluster),
             host,

@@ -49,6 +49,8 @@ struct Outbound {
     failure: Option<(Instant, Arc<str>)>,
     /// The time of the first failed attempt since the last successful one.
     failing_since: Option<Instant>,
+    /// See [`peer_started_ms`].
+    peer_started_ms: Option<i64>,
 }
 
 /// Why there is no link to a node.
@@ -60,7 +62,7 @@ pub(crate) enum NoLink {
     Failed(Arc<str>),
 }
 
-/// The first message on a link. The answer is the owner's clock, or the reason for a refusal.
+/// The first message on a link. The answer is the owner's clock and its uptime in ms, or the reason for a refusal.
 #[derive(Debug, Serialize, Deserialize)]
 struct Greeting {
     cluster: String,
@@ -68,6 +70,16 @@ struct Greeting {
     to: String,
     lane: usize,
     clock_ms: i64,
+}
+
+/// Returns when the process at the other end of the link from `lane` to `node` started, on this node's monotonic clock in ms.
+pub(crate) fn peer_started_ms(forwarding: &Forwarding, node: NodeId, lane: usize) -> Option<i64> {
+    forwarding
+        .links
+        .outbound
+        .lock()
+        .get(&(node, lane))?
+        .peer_started_ms
 }
 
 /// Returns the link from `lane` to `node`.
@@ -128,7 +140,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
         () = role_changed() => Err(io::Error::other("its role has changed")),
     };
     let (link, failure) = match &connected {
-        Ok((link, _)) => (Some(Arc::clone(link)), None),
+        Ok((link, ..)) => (Some(Arc::clone(link)), None),
         Err(error) => (None, Some((Instant::now(), Arc::from(error.to_string())))),
     };
     let before = {
@@ -143,6 +155,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
                 is_connecting: false,
                 failure,
                 failing_since,
+                peer_started_ms: connected.as_ref().ok().map(|(.., started_ms)| *started_ms),
             },
         )
     };
@@ -151,7 +164,7 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     let name = cluster.view().state.name_of(node);
     let had_failed = before.is_some_and(|before| before.failure.is_some());
     match connected {
-        Ok((link, stream)) => {
+        Ok((link, stream, _)) => {
             if had_failed {
                 tracing::info!("Requests can be forwarded to node {name} again");
             }
@@ -186,11 +199,12 @@ async fn run_outbound(forwarding: Arc<Forwarding>, node: NodeId, lane: usize) {
     }
 }
 
+/// Returns a new link, its stream, and the time for [`peer_started_ms`].
 async fn connect(
     forwarding: &Arc<Forwarding>,
     node: NodeId,
     lane: usize,
-) -> io::Result<(Arc<Link>, Box<dyn LinkStream>)> {
+) -> io::Result<(Arc<Link>, Box<dyn LinkStream>, i64)> {
     let view = forwarding.cluster.view();
     let mut stream: Box<dyn LinkStream> = if node == view.me {
         let (near, far) = tokio::io::duplex(LOOPBACK_BYTES);
@@ -213,12 +227,14 @@ async fn connect(
         clock_ms: forwarding.engine.steady_ms(),
     };
     send(&mut stream, &greeting).await?;
-    let answer: Result<i64, String> = receive(&mut stream).await?;
-    let peer_clock = PeerClock {
-        peer_ms: answer.map_err(io::Error::other)?,
-        local_ms: forwarding.engine.steady_ms(),
-    };
-    Ok((Link::new(peer_clock), stream))
+    let answer: Result<(i64, i64), String> = receive(&mut stream).await?;
+    let (peer_ms, uptime_ms) = answer.map_err(io::Error::other)?;
+    let local_ms = forwarding.engine.steady_ms();
+    Ok((
+        Link::new(PeerClock { peer_ms, local_ms }),
+        stream,
+        local_ms.saturating_sub(uptime_ms),
+    ))
 }
 
 /// Serves the links that arrive from now on, each in the least busy lane.
@@ -271,7 +287,7 @@ async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl LinkStream) 
     let Some(from) = from.filter(|_| is_for_me) else {
         send(
             stream,
-            &Err::<i64, _>("the node at its address is not in the same cluster, or is another node"),
+            &Err::<(i64, i64), _>("the node at its address is not in the same cluster, or is another node"),
         )
         .await?;
         return Err(io::ErrorKind::PermissionDenied.into());
@@ -288,7 +304,11 @@ async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl LinkStream) 
     if let Some(previous) = previous.as_ref().and_then(Weak::upgrade) {
         previous.close();
     }
-    send(stream, &Ok::<_, String>(local_ms)).await?;
+    send(
+        stream,
+        &Ok::<_, String>((local_ms, local_ms - forwarding.started_ms)),
+    )
+    .await?;
     Ok(link)
 }
 

@@ -32,6 +32,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
         index: state.index,
         epoch: state.epoch,
         lossy_failovers: state.lossy_failovers,
+        unplanned_failovers: state.unplanned_failovers,
         removed_nodes: state.removed_nodes,
         era: state.era,
         fork_name: state
@@ -123,6 +124,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
     decoded.index = state.index;
     decoded.epoch = state.epoch;
     decoded.lossy_failovers = state.lossy_failovers;
+    decoded.unplanned_failovers = state.unplanned_failovers;
     decoded.removed_nodes = state.removed_nodes;
     decoded.era = state.era;
     let fork_name = optional(&state.fork_name, |name| {

@@ -16,7 +16,7 @@ use holdfast_engine::blocking::Waiter;
 use holdfast_engine::client::flag;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::registry::{CommandEntry, KeyPlan};
-use holdfast_engine::session::relay::Relay;
+use holdfast_engine::session::relay::{Refusal, Relay};
 use holdfast_engine::session::{ChannelKind, Flow, Interruption, Multi, Plan, Session};
 use holdfast_engine::tracking;
 use holdfast_engine::wait::WaitReason;
@@ -26,6 +26,7 @@ use holdfast_storage::slot::key_slot;
 
 use super::queue::{Combine, Destination, Optimism, Part, Request};
 use super::reads::{self, OptimisticRead};
+use super::unconfirmed::is_wait;
 use super::{Entry, Listening, Pace};
 
 use crate::placement::{self, HOME_SLOT, Placement};
@@ -52,11 +53,26 @@ impl Entry {
             && self.queue.is_empty()
             && session.multi.is_none()
             && local::view(w).may_serve(key.hash.slot)
-            && let Ok(flow) = local::run(session, plan, w)
+            && let Ok(flow) = self.run_locally(session, entry.may_replicate(), plan, w)
         {
             return flow;
         }
         self.intercept_any(session, plan, w)
+    }
+
+    /// Runs a command on this node, which owns its keys.
+    #[inline]
+    fn run_locally(
+        &mut self,
+        session: &mut Session,
+        may_write: bool,
+        plan: &Plan<'_>,
+        w: &mut Worker,
+    ) -> Result<Interruption, Refusal> {
+        if may_write {
+            self.unconfirmed.note_write(session, local::view(w));
+        }
+        local::run(session, plan, w)
     }
 
     #[inline(never)]
@@ -122,9 +138,10 @@ impl Entry {
             if !self.queue.is_empty() {
                 return self.stall(Pace::Draining);
             }
-            let mut queued = session.multi.iter().flat_map(|multi| &multi.queue);
-            let has_settings = queued.any(|(entry, _)| entry.is(Flags::SETS_CONNECTION));
-            if let Ok(flow) = local::run(session, plan, w) {
+            let queued = || session.multi.iter().flat_map(|multi| &multi.queue);
+            let has_settings = queued().any(|(entry, _)| entry.is(Flags::SETS_CONNECTION));
+            let may_write = entry.may_replicate() || queued().any(|(entry, _)| entry.may_replicate());
+            if let Ok(flow) = self.run_locally(session, may_write, plan, w) {
                 if has_settings && session.multi.is_none() {
                     self.share_settings(session, entry, None, true, start, w);
                 }
@@ -232,8 +249,13 @@ impl Entry {
                     && reads::is_candidate(session, entry, frame, view))
                 || (self.queue.ends_with_possible_batch() && self.may_join_batch(session, entry, frame, view))
         };
+        let reports_loss = is_wait(entry) && self.unconfirmed.has_failed_over(view);
         // Admission checks the lease only for commands with keys.
-        is_mine && !needs_watcher && !would_overlap() && (!entry.spec.keys.is_empty() || local::is_serving(w))
+        is_mine
+            && !needs_watcher
+            && !reports_loss
+            && !would_overlap()
+            && (!entry.spec.keys.is_empty() || local::is_serving(w))
     }
 
     /// Runs a command that does not depend on the requests in the queue.
@@ -429,6 +451,7 @@ impl Entry {
         let mut request = Request {
             destination: Destination::Slot(slot.unwrap_or(HOME_SLOT)),
             is_repeatable: true,
+            is_wait: is_wait(entry),
             may_overlap: may_overlap(session, entry),
             not_before_ms: w.steady_ms - 1,
             ..Request::default()

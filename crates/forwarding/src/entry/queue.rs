@@ -51,6 +51,8 @@ pub(super) struct Request {
     pub optimism: Optimism,
     pub may_write: bool,
     pub is_repeatable: bool,
+    /// True for WAIT and WAITAOF.
+    pub is_wait: bool,
     /// True for a part of a [split](Stage::Split) read.
     pub is_part_of_read: bool,
     /// True if the request may become a member of a batch.

@@ -232,7 +232,7 @@ impl Entry {
         let Some(number) = self.guests[at].sent.pop() else {
             return;
         };
-        let is_head = number == self.queue.numbers().start;
+        let (is_head, writes_end) = (number == self.queue.numbers().start, self.queue.writes_end);
         let request = self.queue.get(number);
         let now = *now.get_or_insert_with(Instant::now);
         self.stats.requests += 1;
@@ -240,6 +240,8 @@ impl Entry {
         self.stats.micros += taken.as_micros() as u64;
         if request.may_write {
             self.batch_timing.note_answer(request, taken, now);
+        } else if request.is_wait && writes_end <= number {
+            self.unconfirmed.note_confirmation(self.guests[at].group, reply);
         }
         if is_head && request.passes_reply_on() {
             out.extend_from_slice(reply);

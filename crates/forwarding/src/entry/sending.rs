@@ -21,6 +21,7 @@ use holdfast_engine::worker::Worker;
 
 use super::intercept::write_subscriptions;
 use super::queue::{Destination, Optimism, Request, SentRequests, Stage};
+use super::unconfirmed::MAY_BE_LOST;
 use super::{EVENTS_RETRY_INTERVAL, Entry, MAX_RETRY_DELAY, Outage, RemoteGuest};
 use crate::links::{self, NoLink};
 use crate::mux::{Buffer, Stamp};
@@ -126,12 +127,19 @@ impl Entry {
                 continue;
             }
             let is_optional = matches!(request.destination, Destination::Optional(_));
+            let (may_write, is_wait) = (request.may_write, request.is_wait);
             let node = node_of(request, view).ok_or("a slot has no owner")?;
             if !self.may_send(number, node, view) {
                 return Ok(());
             }
             match self.guest_on(node, session, view) {
+                Ok(at) if is_wait && !self.may_confirm(at, session, view) => {
+                    self.queue.answer(number, MAY_BE_LOST)
+                }
                 Ok(at) => {
+                    if may_write {
+                        self.unconfirmed.note_write(session, view);
+                    }
                     let unchanged_since = self.queue.is_optimistic.then(|| match node == view.me {
                         true => own_point
                             .get_or_insert_with(|| ReadPoint::now(&session.engine))
@@ -152,6 +160,21 @@ impl Entry {
         }
         self.queue.next_unsent = self.queue.numbers().end;
         Ok(())
+    }
+
+    /// Returns `true` if WAIT may ask the guest with index `at`. Returns `false` once if writes may have been lost.
+    #[cold]
+    fn may_confirm(&mut self, at: usize, session: &Session, view: &View) -> bool {
+        let (guest, unconfirmed) = (&self.guests[at], &mut self.unconfirmed);
+        let started_ms = links::peer_started_ms(&self.forwarding, guest.node, self.lane);
+        if unconfirmed.has_failed_over(view)
+            || started_ms.is_some_and(|started_ms| unconfirmed.has_restarted(guest.group, started_ms, view))
+        {
+            *unconfirmed = Default::default();
+            return false;
+        }
+        unconfirmed.begin_wait(view, session.engine.steady_ms());
+        true
     }
 
     /// Returns `true` if a request need not wait for the requests in flight. The caller must then send it.

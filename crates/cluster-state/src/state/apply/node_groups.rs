@@ -129,6 +129,7 @@ impl ClusterState {
         let had_all = incarnation != 0 && node_group.in_sync.contains(&to);
         let is_lossy = kind == FailoverKind::Lossy || (kind == FailoverKind::Forced && !had_all);
         self.lossy_failovers += u64::from(is_lossy);
+        self.unplanned_failovers += u64::from(kind != FailoverKind::Manual);
         let epoch = self.next_epoch();
         let Some(node_group) = self.node_groups.get_mut(&fence.node_group) else {
             return Err(Rejected::UnknownNodeGroup(fence.node_group));
