@@ -1,7 +1,7 @@
 //! Converts a script's return value to a reply. Follows the conversion table on the Redis page "Lua API".
 
 use holdfast_resp::{Deferred, Proto, Reply};
-use mlua::{Error, Result, Table, Value};
+use mlua::{Error, Lua, Result, Table, Value};
 
 use crate::args::truncate;
 use crate::limits::MAX_OUTPUT_BYTES;
@@ -35,8 +35,12 @@ enum ResultFrame {
         /// Offset of the array in the reply, in bytes.
         begin: usize,
     },
-    /// The remaining values, in reverse order.
-    Rest(Vec<Value>),
+    /// The members of a map or set, as an array. It is a Lua table, because a state has room for only 8,000 handles.
+    Members {
+        table: Table,
+        /// Index of the next member.
+        next: i64,
+    },
 }
 
 /// The remaining budget for converting a script's result to a reply. It limits both reply size and work.
@@ -68,7 +72,7 @@ impl ResultBudget<'_> {
 /// # Errors
 /// Returns an error if the result is too large. `reply` then contains a partial result.
 pub(crate) fn write(
-    names: &ReplyFieldNames,
+    context: (&Lua, &ReplyFieldNames),
     value: Value,
     resp: Proto,
     reply: &mut Reply,
@@ -81,7 +85,7 @@ pub(crate) fn write(
         on_error,
     };
     if !value.is_table() {
-        begin(names, value, resp, reply, &mut budget)?;
+        begin(context, value, resp, reply, &mut budget)?;
         return budget.spend(0, reply);
     }
     // Use an explicit stack. With recursion, a script could overflow the native stack by returning deeply nested
@@ -94,15 +98,18 @@ pub(crate) fn write(
             budget.spend(steps, reply)?;
             if open.len() > MAX_DEPTH {
                 reply.error("ERR reached lua stack limit");
-            } else if let Some(aggregate) = begin(names, value, resp, reply, &mut budget)? {
+            } else if let Some(aggregate) = begin(context, value, resp, reply, &mut budget)? {
                 open.push(aggregate);
             }
         }
         match open.last_mut() {
             None => return budget.spend(0, reply),
-            Some(ResultFrame::Rest(values)) => match values.pop() {
-                Some(value) => next = Some(value),
-                None => drop(open.pop()),
+            Some(ResultFrame::Members { table, next: index }) => match table.raw_get(*index)? {
+                Value::Nil => drop(open.pop()),
+                value => {
+                    *index += 1;
+                    next = Some(value);
+                }
             },
             Some(ResultFrame::Array {
                 table, next: index, ..
@@ -127,7 +134,7 @@ pub(crate) fn write(
 
 /// Writes a scalar value in full. For an aggregate, writes only the header and leaves the members to the caller.
 fn begin(
-    names: &ReplyFieldNames,
+    context: (&Lua, &ReplyFieldNames),
     value: Value,
     resp: Proto,
     reply: &mut Reply,
@@ -142,14 +149,14 @@ fn begin(
             (Proto::Resp2, true) => reply.int(1),
             (Proto::Resp2, false) => reply.null(),
         },
-        Value::Table(table) => return begin_table(names, &table, reply, budget),
+        Value::Table(table) => return begin_table(context, &table, reply, budget),
         _ => reply.null(),
     }
     Ok(None)
 }
 
 fn begin_table(
-    names: &ReplyFieldNames,
+    (lua, names): (&Lua, &ReplyFieldNames),
     table: &Table,
     reply: &mut Reply,
     budget: &mut ResultBudget<'_>,
@@ -180,26 +187,24 @@ fn begin_table(
         _ => {}
     }
     if let Value::Table(map) = table.raw_get(&names.map)? {
-        let mut rest = Vec::new();
+        let table = lua.create_table()?;
         for pair in map.pairs::<Value, Value>() {
             let (key, value) = pair?;
             budget.spend(2 * BUFFERED_MEMBER_STEPS, reply)?;
-            rest.push(key);
-            rest.push(value);
+            table.raw_push(key)?;
+            table.raw_push(value)?;
         }
-        reply.map(rest.len() / 2);
-        rest.reverse();
-        return Ok(Some(ResultFrame::Rest(rest)));
+        reply.map(table.raw_len() / 2);
+        return Ok(Some(ResultFrame::Members { table, next: 1 }));
     }
     if let Value::Table(set) = table.raw_get(&names.set)? {
-        let mut members = Vec::new();
+        let table = lua.create_table()?;
         for pair in set.pairs::<Value, Value>() {
             budget.spend(BUFFERED_MEMBER_STEPS, reply)?;
-            members.push(pair?.0);
+            table.raw_push(pair?.0)?;
         }
-        reply.set(members.len());
-        members.reverse();
-        return Ok(Some(ResultFrame::Rest(members)));
+        reply.set(table.raw_len());
+        return Ok(Some(ResultFrame::Members { table, next: 1 }));
     }
     if let Value::String(digits) = table.raw_get(&names.big_number)? {
         let digits: String = digits.to_string_lossy().replace(['\r', '\n'], " ");

@@ -215,7 +215,7 @@ fn every_table_that_a_script_can_reach_is_read_only() {
         &vm,
         &format!("redis.register_function('walk', function() {WALK} end)"),
     );
-    vm.add_functions(functions.unwrap());
+    vm.add_functions(functions.unwrap()).unwrap();
     assert!(load(&vm, "redis.x = 1").unwrap_err().contains("readonly table"));
     let arguments = vm.arguments(std::iter::empty(), std::iter::empty()).unwrap();
     let answer = vm.call(b"walk", arguments, LIMIT, &mut Strings::default());
@@ -521,7 +521,7 @@ fn libraries() {
     let functions = load(&vm, "local n = 0\nredis.register_function('Count', function(keys, args) n = n + 1 return {n, keys[1], args[1]} end)\nredis.register_function{function_name='bad', callback=function() x = 1 end, flags={'no-writes'}, description='d'}").unwrap();
     assert_eq!(functions[1].description.as_deref(), Some(b"d".as_slice()));
     assert!(functions[1].flags.has(ScriptFlags::NO_WRITES));
-    vm.add_functions(functions);
+    vm.add_functions(functions).unwrap();
     let call = |name: &[u8]| {
         let mut reply = Reply::new(Vec::new(), Proto::Resp2);
         let arguments = vm.arguments([b"k".as_slice()].into_iter(), [b"a".as_slice()].into_iter());

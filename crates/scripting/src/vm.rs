@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_resp::{Proto, Reply};
 use mlua::chunk::ChunkMode;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
 
 use crate::api::{ApiState, RaisedError, SANDBOX_NAME, natives, text_of};
 use crate::cjson::CjsonSettings;
-use crate::header::ScriptFlags;
 use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::{result, values};
@@ -54,7 +53,8 @@ pub struct Vm {
     compile: Function,
     /// The size of the state after the last call of [`Self::collect_large_garbage`] that has collected.
     live_bytes: Cell<usize>,
-    functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
+    /// The functions are in the registry, because a state has room for only 8,000 handles.
+    functions: HashMap<Vec<u8>, RegistryKey>,
     /// Version of the server's function libraries that this Lua state has loaded.
     pub functions_version: u64,
 }
@@ -240,8 +240,9 @@ impl Vm {
         memory_limit: usize,
         host: &mut dyn Host,
     ) -> Option<Result<ScriptReturn, ScriptError>> {
-        let (function, _) = self.functions.get(&name.to_ascii_lowercase())?;
-        Some(self.enter(&self.call, function, arguments, memory_limit, host))
+        let key = self.functions.get(&name.to_ascii_lowercase())?;
+        let function = self.lua.registry_value(key).map_err(|error| self.failed(&error));
+        Some(function.and_then(|function| self.enter(&self.call, &function, arguments, memory_limit, host)))
     }
 
     fn enter(
@@ -299,7 +300,7 @@ impl Vm {
     ) {
         let mark = reply.mark();
         if let Err(error) = result::write(
-            &self.state.names,
+            (&self.lua, &self.state.names),
             answer.value,
             answer.resp,
             reply,
@@ -364,14 +365,20 @@ impl Vm {
     /// Removes the functions of all libraries.
     pub fn clear_functions(&mut self) {
         self.functions.clear();
+        self.lua.expire_registry_values();
     }
 
     /// Makes a library's functions available to [`Vm::call`].
-    pub fn add_functions(&mut self, functions: Vec<Registered>) {
-        for f in functions {
-            self.functions
-                .insert(f.name.to_ascii_lowercase(), (f.callback, f.flags));
+    ///
+    /// # Errors
+    /// Fails if Lua has no memory for them.
+    pub fn add_functions(&mut self, functions: Vec<Registered>) -> Result<(), LibraryLoadError> {
+        for function in functions {
+            let key = self.lua.create_registry_value(function.callback);
+            let key = key.map_err(|error| self.load_failed(&self.failed(&error)))?;
+            self.functions.insert(function.name.to_ascii_lowercase(), key);
         }
+        Ok(())
     }
 
     fn limit(&self, bytes: usize) {

@@ -498,6 +498,33 @@ fn a_logged_library_loads_although_a_client_would_get_a_timeout() -> Result<()> 
 }
 
 #[test]
+fn large_maps_and_many_functions_do_not_fill_the_lua_stack() -> Result<()> {
+    let server = start(&Options::new())?;
+    let mut client = connect(&server)?;
+    for (kind, elements) in [("map", 20_000), ("set", 10_000)] {
+        let script =
+            format!("local t = {{}} for i = 1, 10000 do t['k' .. i] = 'v' end return {{{kind} = t}}");
+        let reply = client.call(&["EVAL", &script, "0"])?;
+        ensure!(
+            matches!(&reply, Reply::Array(all) if all.len() == elements),
+            "{kind}: {:?}",
+            reply.text()
+        );
+    }
+    for n in 0..9 {
+        let code = format!(
+            "#!lua name=l{n}\nfor i = 1, 1000 do redis.register_function('f{n}_' .. i, function() return 1 end) end"
+        );
+        // The time limit of a load can pass on a busy machine.
+        wait_until("the library is loaded", || {
+            Ok(!client.call(&["FUNCTION", "LOAD", &code])?.is_error())
+        })?;
+    }
+    assert_eq!(client.call(&["FCALL", "f8_1000", "0"])?, Reply::Integer(1));
+    Ok(())
+}
+
+#[test]
 fn the_libraries_of_one_payload_count_together() -> Result<()> {
     let options = Options::new().directive("io-threads", "2");
     let source = start(&options)?;

@@ -409,13 +409,13 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
     let set = engine.scripts.libraries.get();
     local.vm.clear_functions();
     for library in set.iter() {
-        match load(local, &library.code, true, LoadLimits::ACCEPTED) {
-            Ok(functions) => local.vm.add_functions(functions),
-            Err(error) => tracing::warn!(
+        let functions = load(local, &library.code, true, LoadLimits::ACCEPTED);
+        if let Err(error) = functions.and_then(|functions| local.vm.add_functions(functions)) {
+            tracing::warn!(
                 library = %String::from_utf8_lossy(&library.name),
                 %error,
                 "a library cannot be loaded on this thread"
-            ),
+            );
         }
     }
     local.vm.functions_version = set.version;
