@@ -343,9 +343,7 @@ pub fn data_to_read<'a, 'k>(w: &'a mut Worker, locked: &'a mut Locked<'k>, db: u
 
 /// Appends the `count` commands in `log_buf` to the replication log, for database `db`.
 fn append(w: &mut Worker, db: u32, count: usize) {
-    // A replica's log must be an exact copy of its primary's log, so client writes on a writable replica are not
-    // logged.
-    if w.source != Source::Clients || w.engine.role.is_replica() || w.engine.log.try_skip() {
+    if w.source != Source::Clients || stays_local(w) || w.engine.log.try_skip() {
         return;
     }
     match &mut w.command.transaction {
@@ -363,6 +361,17 @@ fn append(w: &mut Worker, db: u32, count: usize) {
             transaction.commands.push((db, w.log_buf.clone()));
         }
     }
+}
+
+/// Returns `true` if a client's write must not be logged, and records that there is such a write. A replica's log must
+/// be an exact copy of its primary's log.
+#[inline(always)]
+fn stays_local(w: &Worker) -> bool {
+    let is_replica = w.engine.role.is_replica();
+    if is_replica && w.engine.routing.get().is_none() {
+        w.engine.role.set_local_writes(true);
+    }
+    is_replica
 }
 
 /// Calls `action` once the running command's writes are in the log: at once, or when its transaction ends. PUBLISH uses
@@ -413,7 +422,7 @@ fn append_transaction(w: &mut Worker, commands: &[(u32, Vec<u8>)], count: usize)
     let Some((first_db, _)) = commands.first() else {
         return;
     };
-    if w.engine.role.is_replica() {
+    if stays_local(w) {
         return; // the server became a replica during this transaction
     }
     let mut db = *first_db;

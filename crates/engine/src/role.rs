@@ -13,6 +13,7 @@ use rand::RngExt;
 pub struct Role {
     is_replica: AtomicBool,
     has_backlog: AtomicBool,
+    has_local_writes: AtomicBool,
     /// Number of times that a full sync has replaced the data.
     pub replacements: AtomicU32,
     is_link_up: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -44,6 +45,17 @@ impl Role {
     /// Records whether the log keeps a backlog for replicas.
     pub fn set_backlog(&self, on: bool) {
         self.has_backlog.store(on, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if this replica's data has changes that its log lacks, such as writes of its own clients. Always
+    /// `false` in a cluster.
+    pub fn has_local_writes(&self) -> bool {
+        self.has_local_writes.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Self::has_local_writes`].
+    pub fn set_local_writes(&self, on: bool) {
+        self.has_local_writes.store(on, Ordering::Release);
     }
 
     /// Returns `true` if this replica's link to its primary is up. Takes a lock.

@@ -36,7 +36,8 @@ pub enum StopCause {
     Shutdown,
     /// All primaries are about to start the snapshots of a backup.
     Backup,
-    /// This primary's append-only file is from before a full sync, so a restart would lose new writes.
+    /// This primary's append-only file is from before a full sync, or lacks the local writes of this former replica. A
+    /// restart would lose new writes, or replay them on other data.
     OutdatedAof,
     /// These slots, or some of their keys, are getting another owner. Writes to other slots continue, except for
     /// transactions with a script.

@@ -105,6 +105,9 @@ pub struct Aof {
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     needs_new_base: AtomicBool,
+    /// True if the files lack the local writes of a promoted replica, and the rewrite for them has not started. A rewrite
+    /// that is already running may be too old, so its end must not count.
+    is_incomplete: AtomicBool,
     /// The [`AofDir::path_prefix`] of the files that a rewrite may replace, because this process has loaded them, written
     /// them or set them aside.
     pub(crate) replaceable: Mutex<Option<std::path::PathBuf>>,
@@ -144,6 +147,7 @@ impl Default for Aof {
             rotation: Mutex::new(None),
             rotates: AtomicBool::new(false),
             needs_new_base: AtomicBool::new(false),
+            is_incomplete: AtomicBool::new(false),
             replaceable: Mutex::new(None),
             write_stop: Mutex::new(None),
             safe: AtomicU64::new(0),
@@ -425,9 +429,27 @@ impl Aof {
         }
     }
 
-    /// Returns `true` if the files still hold the data from before a full synchronization.
+    /// Returns `true` if the files still hold the data from before a full synchronization, or lack the local writes of a
+    /// promoted replica.
     pub fn is_outdated(&self) -> bool {
-        self.needs_new_base.load(Ordering::Acquire)
+        self.is_incomplete.load(Ordering::Acquire) || self.needs_new_base.load(Ordering::Acquire)
+    }
+
+    /// Marks the files as outdated, because the data has writes that were never logged. All stripes must be locked, and
+    /// [`Self::update_write_stop`] must follow.
+    pub fn mark_incomplete(&self, persistence: &Persistence) {
+        if persistence.engine.config.appendonly() {
+            self.is_incomplete.store(true, Ordering::Release);
+        }
+    }
+
+    /// Stops the AOF if it is [incomplete](Self::mark_incomplete), so that the calling rewrite starts a new one.
+    fn stop_if_incomplete(&self, persistence: &Persistence) {
+        if self.is_incomplete.load(Ordering::Acquire) {
+            self.needs_new_base.store(true, Ordering::Release);
+            self.is_incomplete.store(false, Ordering::Release);
+            let _replaced_next = self.stop(persistence);
+        }
     }
 
     /// Marks the files as outdated right after a full synchronization. The writer thread also detects the
@@ -447,7 +469,7 @@ impl Aof {
             *stop = None;
         } else if stop.is_none() {
             tracing::warn!(
-                "Writes wait until the append only file has been rewritten, because it is from before the last full sync. To accept them without a file, run CONFIG SET appendonly no."
+                "Writes wait until the append only file has been rewritten, because it lacks the last full sync or this former replica's own writes. To accept them without a file, run CONFIG SET appendonly no."
             );
             *stop = Some(WriteStop::paused(engine, StopCause::OutdatedAof));
         }
@@ -461,7 +483,8 @@ impl Aof {
             if let Err(error) = self.stop(persistence) {
                 tracing::warn!(error, "the end of the append only file could not be written");
             }
-            if self.needs_new_base.swap(false, Ordering::AcqRel) {
+            let was_incomplete = self.is_incomplete.swap(false, Ordering::AcqRel);
+            if self.needs_new_base.swap(false, Ordering::AcqRel) || was_incomplete {
                 self.report_error(persistence, None);
             }
             self.release();

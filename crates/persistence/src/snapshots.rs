@@ -366,6 +366,10 @@ fn id_to_record(persistence: &Persistence, offset: u64, is_aof_base: bool) -> Op
     // An AOF without a position wins an election, so an unconfirmed primary must not write one.
     let is_unconfirmed = routing.is_some_and(|routing| routing.is_unconfirmed(&routing.view()));
     let is_known = role.is_replica() || role.has_backlog() || is_unconfirmed;
+    if role.has_local_writes() {
+        // The data differs from that of the primary's history. An ID that no server knows rules out a partial resync.
+        return Some(holdfast_engine::role::new_id());
+    }
     let history = persistence.history.lock();
     // The position in a base is never used for a partial resync.
     let before_crash = history.id_before_crash(offset).filter(|_| is_aof_base);

@@ -75,6 +75,8 @@ pub struct PreviousReplId {
 pub struct History {
     id: ReplId,
     second: Option<PreviousReplId>,
+    /// True if the data had changes beyond those of the previous history when that history ended.
+    differs_from_second: bool,
 }
 
 /// A replica's request: `PSYNC <id> <offset>`.
@@ -130,12 +132,16 @@ pub enum FullSyncReason {
 impl History {
     /// Starts a new history.
     pub fn new(id: ReplId) -> Self {
-        Self { id, second: None }
+        Self::restored(id, None)
     }
 
     /// Restores a history read from a file.
     pub fn restored(id: ReplId, second: Option<PreviousReplId>) -> Self {
-        Self { id, second }
+        Self {
+            id,
+            second,
+            differs_from_second: false,
+        }
     }
 
     /// Returns the current replication ID.
@@ -151,8 +157,13 @@ impl History {
     /// Switches to the replication ID `id` because this replica has become a primary. The old ID stays valid up to the
     /// log offset `end`.
     pub fn promoted(&mut self, id: ReplId, end: u64) {
-        self.second = Some(PreviousReplId { id: self.id, end });
-        self.id = id;
+        *self = Self::restored(id, Some(PreviousReplId { id: self.id, end }));
+    }
+
+    /// Refuses partial resynchronizations with the previous ID, because the data has changes that were never in the log.
+    /// The ID is still reported, because it proves to the source of a FAILOVER that none of its writes is missing.
+    pub fn close_second(&mut self) {
+        self.differs_from_second = true;
     }
 
     /// Adopts the primary's new replication ID after a failover. The old ID stays valid up to the log offset `end`.
@@ -177,7 +188,7 @@ impl History {
         let place = wanted.checked_sub(1).and_then(|at| u64::try_from(at).ok());
         if id != Some(self.id) {
             match self.second {
-                Some(second) if id == Some(second.id) => {
+                Some(second) if id == Some(second.id) && !self.differs_from_second => {
                     if place.is_some_and(|place| place > second.end) {
                         let end = second.end + 1;
                         return PsyncAnswer::Full(FullSyncReason::PastPreviousId { wanted, end });

@@ -36,11 +36,15 @@ pub fn load(replication: &Replication) -> Result<(), StartError> {
     load::resume_aof(persistence, dir, end)
 }
 
-/// Closes the AOF at shutdown. Its last line records the end of the log, unless no other server shares this history.
+/// Closes the AOF at shutdown. Its last line records the end of the log, unless no other server shares this history,
+/// or the files may differ from the data of that history.
 pub fn close_aof(replication: &Replication) {
     let (engine, persistence) = (&replication.engine, &replication.persistence);
     aof::end(persistence, || {
         if !engine.role.is_replica() && !engine.role.has_backlog() {
+            return None;
+        }
+        if engine.role.has_local_writes() || persistence.aof.is_outdated() {
             return None;
         }
         let (offset, selected) = engine.log.cut();

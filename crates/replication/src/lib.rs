@@ -321,6 +321,12 @@ impl Replication {
             self.primary.record_no_replicas(self);
             let end = self.engine.log.force_select();
             history.ids.promoted(new_id(), end);
+            if self.engine.role.has_local_writes() {
+                // New writes may depend on the local ones, which neither the other replicas nor the AOF have.
+                history.ids.close_second();
+                self.persistence.aof.mark_incomplete(&self.persistence);
+                self.engine.role.set_local_writes(false);
+            }
             state.role = ConfiguredRole::Primary;
             self.engine.role.set_replica(false);
             // Disconnect the replicas before anything is appended to the log. Otherwise they would store the new
@@ -351,6 +357,7 @@ impl Replication {
             history.ids.replaced(id);
             self.engine.log.start_at(offset);
         }
+        self.engine.role.set_local_writes(false);
         self.engine.role.replacements.fetch_add(1, Ordering::Relaxed);
         self.primary.reset_getack_offset();
         self.follower.has_synced.store(true, Ordering::Relaxed);

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use holdfast_tests::ask::{info, text};
 use holdfast_tests::client::Client;
 use holdfast_tests::datasets::fill;
-use holdfast_tests::replication::{follow, wait_for_link};
+use holdfast_tests::replication::{assert_same, follow, wait_for_link};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -276,5 +276,74 @@ fn waitaof_reports_only_completed_syncs() -> Result<()> {
         text(&mut source, &format!("EVAL \"{script}\" 0"))?,
         "*3   :0   :0   :0"
     );
+    Ok(())
+}
+
+/// Starts a primary, and a replica in `dir` whose own clients have changed the replicated keys.
+fn pair_with_local_writes(dir: &Path) -> Result<(Server, Server)> {
+    let no_delay = |options: Options| options.directive("repl-diskless-sync-delay", "0");
+    let primary = Server::start(Role::Subject, &no_delay(Options::new()))?;
+    let options = no_delay(with_file(dir, "always")).directive("replica-read-only", "no");
+    let replica = Server::start(Role::Subject, &options)?;
+    let (mut source, mut client) = (primary.connect()?, replica.connect()?);
+    source.command("MSET n 10 gone 1")?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    // The local writes must come after the base file.
+    assert_eq!(text(&mut source, "SET last 1")?, "+OK");
+    assert_eq!(text(&mut source, "WAITAOF 0 1 60000")?, "*2   :0   :1");
+    for line in ["INCRBY n 5", "DEL gone", "SET temporary v"] {
+        ensure!(!client.command(line)?.is_error(), "{line}");
+    }
+    Ok((primary, replica))
+}
+
+#[test]
+fn local_writes_reach_the_aof_and_the_other_replicas_after_a_promotion() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (primary, promoted) = pair_with_local_writes(dir.path())?;
+    let other = Server::subject()?;
+    follow(&other, primary.address())?;
+    assert_same(&primary, &other)?;
+    let mut client = promoted.connect()?;
+    assert_eq!(client.command("REPLICAOF NO ONE")?, Reply::ok());
+    assert_eq!(client.command("INCR n")?, Reply::Integer(16));
+    assert_eq!(client.command("RENAME temporary final")?, Reply::ok());
+    let digest = text(&mut client, "DEBUG DIGEST")?;
+    follow(&other, promoted.address())?;
+    let agreement = assert_same(&promoted, &other);
+    promoted.kill()?;
+    let server = Server::start(Role::Subject, &with_file(dir.path(), "always"))?;
+    assert_eq!(text(&mut server.connect()?, "DEBUG DIGEST")?, digest);
+    agreement
+}
+
+#[test]
+fn failover_to_a_replica_with_local_writes_copies_them() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (primary, replica) = pair_with_local_writes(dir.path())?;
+    let mut source = primary.connect()?;
+    assert_eq!(source.command("FAILOVER")?, Reply::ok());
+    wait_for_link(&primary)?;
+    assert_same(&replica, &primary)
+}
+
+#[test]
+fn files_with_local_writes_allow_no_partial_resync() -> Result<()> {
+    for (appendonly, save) in [("yes", "BGREWRITEAOF"), ("no", "SAVE")] {
+        let dir = TempDir::new()?;
+        let (primary, replica) = pair_with_local_writes(dir.path())?;
+        let mut client = replica.connect()?;
+        wait_until(save, || Ok(!client.command(save)?.is_error()))?;
+        wait_until_synced(&mut primary.connect()?, &mut client)?;
+        replica.terminate()?;
+        if appendonly == "no" {
+            std::fs::remove_dir_all(dir.path().join("appendonlydir"))?;
+        }
+        let options = with_file(dir.path(), "always")
+            .directive("appendonly", appendonly)
+            .directive("replicaof", &format!("127.0.0.1 {}", primary.address().port()));
+        assert_same(&primary, &Server::start(Role::Subject, &options)?)?;
+    }
     Ok(())
 }

@@ -244,6 +244,7 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
 }
 
 fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
+    persistence.aof.stop_if_incomplete(persistence);
     match persistence.aof.state() {
         AofState::Off if persistence.engine.config.appendonly() => begin(persistence, claim, cut_made)
             .inspect_err(|error| persistence.aof.mark_base_missing(persistence, error)),
@@ -492,7 +493,9 @@ pub fn cron(persistence: &Arc<Persistence>) {
     // An AOF that was turned off gets a last base with all values, because it would keep its segments for ever.
     let needs_base = wanted || persistence.engine.cold.tier.is_needed_by_aof();
     let missing = needs_base && persistence.aof.state() == AofState::Off;
-    let due = missing || rewriting.scheduled.load(Ordering::Relaxed) || has_grown(persistence);
+    let is_incomplete = persistence.aof.is_incomplete.load(Ordering::Acquire);
+    let due =
+        missing || is_incomplete || rewriting.scheduled.load(Ordering::Relaxed) || has_grown(persistence);
     if due && let Some(claim) = persistence.snapshots.claim(Purpose::Rewrite) {
         let _logged = begin_in_background(persistence, claim);
     }
