@@ -224,6 +224,16 @@ impl Replication {
         }
     }
 
+    /// Returns `true` if the replica that sends `ask` has data from another history, which a full sync would replace.
+    pub fn would_replace_other_history(&self, ask: PsyncRequest) -> bool {
+        let (history, extent) = (self.history(), self.engine.log.extent());
+        matches!(ask, PsyncRequest::Rest { id, .. } if id != Some(history.id()))
+            && matches!(
+                history.answer(ask, extent.first, extent.end),
+                PsyncAnswer::Full(_)
+            )
+    }
+
     /// Appends commands that do not modify data, such as PING, to the log. Returns the new end offset. Returns `None`
     /// if this server is a replica or the log is frozen for a failover.
     pub fn append_control(&self, commands: &[u8]) -> Option<u64> {

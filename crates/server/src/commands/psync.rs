@@ -210,7 +210,7 @@ fn attach(call: &mut Call<'_, '_>, ask: PsyncRequest, is_old: bool) -> ServerRes
         return Err(ServerError::new("ERR Filtered replica requires EOF capability"));
     }
     if session.introduction.as_ref().is_some_and(|who| who.promotable)
-        && matches!(ask, PsyncRequest::Rest { id, .. } if id != Some(replication.history().id()))
+        && replication.would_replace_other_history(ask)
         && let Some(refusal) = replication
             .sentinel
             .note_replica_with_older_history(&server.engine)
