@@ -8,6 +8,7 @@
 
 pub mod failover;
 pub mod files;
+mod marker;
 pub mod primary;
 pub mod reconfigure;
 pub mod replica;
@@ -135,7 +136,7 @@ impl Replication {
             follower: replica::Follower::default(),
             divergence: Divergence::load(persistence),
             failover: Failover::default(),
-            sentinel: SentinelWatch::default(),
+            sentinel: SentinelWatch::new(persistence),
         });
         let this = Arc::downgrade(&replication);
         let is_link_up = move || this.upgrade().is_some_and(|this| this.follower.is_up());

@@ -8,6 +8,7 @@ use holdfast_tests::replication::wait_for_link;
 use holdfast_tests::sentinel::{Deployment, campaign};
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 #[test]
@@ -104,5 +105,28 @@ fn a_primary_whose_keys_have_expired_has_lost_nothing() -> Result<()> {
     })?;
     primary.terminate()?;
     assert!(!reports_loss(&pair.primary()?)?);
+    Ok(())
+}
+
+#[test]
+fn a_primary_remembers_its_loss_across_a_restart_until_it_is_given_a_role() -> Result<()> {
+    let (pair, primary, replica) = Pair::start()?;
+    replica.signal(Signal::SIGSTOP)?;
+    primary.kill()?;
+    let primary = pair.primary()?;
+    assert_eq!(text(&mut primary.connect()?, "SET early 1")?, "+OK");
+    replica.signal(Signal::SIGCONT)?;
+    assert!(reports_loss(&primary)?);
+    primary.terminate()?;
+    let primary = pair.primary()?;
+    assert!(reports_loss(&primary)?);
+    assert_eq!(text(&mut replica.connect()?, "EXISTS k")?, ":1");
+    // The operator accepts the loss.
+    replica.signal(Signal::SIGSTOP)?;
+    assert_eq!(text(&mut primary.connect()?, "REPLICAOF NO ONE")?, "+OK");
+    primary.kill()?;
+    let primary = pair.primary()?;
+    replica.signal(Signal::SIGCONT)?;
+    assert!(!reports_loss(&primary)?);
     Ok(())
 }

@@ -27,7 +27,8 @@ pub enum EmptyStart {
 }
 
 impl EmptyStart {
-    /// Records that the server started with no keys even though persistence is enabled.
+    /// Records that the server started with no keys even though persistence is enabled, or that it was restarted while
+    /// it waited for a failover.
     pub fn suspect(&mut self, now_ms: i64) {
         *self = Self::Suspect {
             until_ms: now_ms + DETECTION_MS,
@@ -49,6 +50,11 @@ impl EmptyStart {
             );
         }
         is_lost
+    }
+
+    /// Returns `true` while the server watches for data loss or waits for a failover.
+    pub fn is_on_guard(&self, now_ms: i64) -> bool {
+        matches!(*self, Self::Suspect { until_ms } | Self::Lost { until_ms } if now_ms < until_ms)
     }
 
     /// Returns `true` while the server waits for a failover.
