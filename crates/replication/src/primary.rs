@@ -402,12 +402,6 @@ pub fn log_lagging_replicas(replication: &Replication, offset: u64) {
     }
 }
 
-/// Returns `true` if shutdown must wait for replicas (`shutdown-timeout`).
-pub fn has_lagging_replicas(replication: &Replication) -> bool {
-    !replication.engine.config.shutdown_timeout().is_zero()
-        && behind(replication, replication.engine.log.end_offset()) > 0
-}
-
 /// Returns `true` if an in-sync replica has lost writes, for example by restarting from an older file. Its PSYNC then
 /// asks for a part of the log that it has already acknowledged.
 ///

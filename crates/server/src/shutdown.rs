@@ -249,12 +249,12 @@ fn timeout(server: &Server) -> Duration {
 /// Pauses writes, then waits for all replicas to catch up, for at most `shutdown-timeout`. Returns `false` if SHUTDOWN
 /// ABORT interrupted the wait. The caller then has nothing to clean up.
 fn wait_for_replicas(server: &Server) -> bool {
-    if !primary::has_lagging_replicas(&server.replication) {
+    // Even a replica that is up to date now would miss the writes that are accepted until the pause.
+    if timeout(server).is_zero() || server.replication.primary.count() == 0 {
         return true;
     }
     let until = Instant::now() + timeout(server);
     let shutdown = &server.shutdown;
-    tracing::info!("Waiting for replicas before shutting down.");
     let (wait, stop) = {
         let mut state = shutdown.state.lock();
         state.stop(server).pause();
@@ -265,7 +265,10 @@ fn wait_for_replicas(server: &Server) -> bool {
     stop.wait_for_writes(&is_over);
     drop(stop);
     let end = server.engine.log.end_offset();
-    server.replication.primary.request_acks(&server.replication, end);
+    if primary::behind(&server.replication, end) > 0 {
+        tracing::info!("Waiting for replicas before shutting down.");
+        server.replication.primary.request_acks(&server.replication, end);
+    }
     let mut progress = Subscription::new(&server.replication.primary.progress);
     loop {
         let mut state = shutdown.state.lock();

@@ -190,3 +190,34 @@ fn replica_saves_once_at_shutdown_under_write_load() -> Result<()> {
     assert_eq!(info(&mut client, "stats", "sync_full")?, syncs, "{}", again.log());
     Ok(())
 }
+
+#[test]
+fn shutdown_waits_for_a_write_that_was_running_while_no_replica_lagged() -> Result<()> {
+    let options = Options::new()
+        .threads(2)
+        .directive("repl-diskless-sync-delay", "0")
+        .directive("repl-ping-replica-period", "3600")
+        .directive("shutdown-timeout", "3600");
+    let (primary, replica) = (Server::start(Role::Subject, &options)?, Server::subject()?);
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    let (mut writer, mut client) = (primary.connect()?, primary.connect()?);
+    wait_until("the replica has acknowledged everything", || {
+        let end = info(&mut client, "replication", "master_repl_offset")?;
+        Ok(info(&mut client, "replication", "slave0")?.contains(&format!("state=online,offset={end},")))
+    })?;
+    replica.signal(Signal::SIGSTOP)?;
+    writer.command("MULTI")?;
+    writer.call(&["EVAL", "redis.log(redis.LOG_WARNING, 'the write runs')", "0"])?;
+    writer.command("DEBUG SLEEP 1")?;
+    writer.command("SET late 1")?;
+    writer.send(&["EXEC"])?;
+    wait_until("the write runs", || Ok(primary.log().contains("the write runs")))?;
+    primary.signal(Signal::SIGTERM)?;
+    assert!(!writer.receive()?.is_error());
+    wait_for_shutdown_state(&mut client, true)?;
+    replica.signal(Signal::SIGCONT)?;
+    primary.wait_for_end()?;
+    assert_eq!(replica.connect()?.command("EXISTS late")?, Reply::Integer(1));
+    Ok(())
+}
