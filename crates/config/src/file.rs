@@ -3,7 +3,7 @@
 //! Reading uses the directive table and the file system but does not affect the process: `dir` is recorded without
 //! changing the working directory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -102,6 +102,8 @@ pub struct Settings {
     pub(super) defaults: Vec<ConfigValue>,
     pub(super) lines: Vec<(Param, Vec<Vec<u8>>)>,
     pub(super) included: Vec<Param>,
+    /// The file that defines each user, by the user's name.
+    pub(super) user_files: BTreeMap<Vec<u8>, PathBuf>,
     /// Names of the directives that were read but have no effect.
     pub(super) unused: BTreeSet<&'static str>,
     /// Names of the modules' directives that were read, and that Holdfast does not have.
@@ -140,6 +142,7 @@ impl Settings {
             defaults,
             lines: Vec::new(),
             included: Vec::new(),
+            user_files: BTreeMap::new(),
             unused: BTreeSet::new(),
             module_directives: BTreeSet::new(),
             environment: Vec::new(),
@@ -290,6 +293,9 @@ impl Settings {
                 _ => {
                     if param == Param::User {
                         self.check_user(args)?;
+                        if let Some(file) = self.open.last() {
+                            self.user_files.insert(args[0].clone(), file.clone());
+                        }
                     }
                     self.lines.push((param, args.to_vec()));
                     Ok(())

@@ -60,7 +60,7 @@ pub use composite::{OutputClass, OutputLimit, SavePoint, events};
 pub use file::{ConfigError, Settings, UserCheck};
 pub use params::{PARAMS, Param};
 pub use rewrite::replace_file;
-pub use rewrite::{RewriteError, UserLine};
+pub use rewrite::{CurrentUsers, RewriteError, UserLine};
 pub use row::{Choice, Directive, DirectiveKind, Mutability, Rule, Scope, Status};
 pub use sample::sample_conf;
 pub use set::{SetError, Update};

@@ -19,7 +19,7 @@ use crate::registry::Registry;
 
 pub use configured::ConfiguredUsers;
 pub use disconnect::{disconnect_denied_subscribers, disconnect_revoked_logins, disconnect_user};
-pub use file::{load, load_at_start, read_users, save, with_requirepass};
+pub use file::{is_current_line, load, load_at_start, read_users, save, with_requirepass};
 pub use holdfast_acl::{PasswordHash, User};
 pub use permit::{Origin, allows, note_wrong_password, permit, permit_prefixes, permit_waiter};
 

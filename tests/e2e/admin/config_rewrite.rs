@@ -281,3 +281,25 @@ fn secrets_are_neither_written_nor_shown() -> Result<()> {
     ensure!(std::fs::read_to_string(&file)?.contains("masterauth"));
     Ok(())
 }
+
+#[test]
+fn a_rewrite_fails_only_if_an_included_user_has_changed() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let (file, included) = (home.path().join("h.conf"), home.path().join("users.conf"));
+    std::fs::write(&file, format!("include {}\n", included.display()))?;
+    std::fs::write(&included, "user alice on >a allkeys +@all\n")?;
+    let server = start(&file, home.path())?;
+    let mut client = server.connect()?;
+    for change in ["ACL SETUSER alice off", "ACL DELUSER alice"] {
+        ensure!(!client.command(change)?.is_error());
+        let reply = text(&mut client, "CONFIG REWRITE")?;
+        ensure!(
+            reply.contains("'alice'") && reply.contains("users.conf"),
+            "{change}: {reply}"
+        );
+    }
+    server.kill()?;
+    let users = rewritten(&file, home.path(), |client| text(client, "ACL LIST"))?;
+    ensure!(users.contains("alice on"), "{users}");
+    Ok(())
+}

@@ -44,19 +44,30 @@ fn load_declared(engine: &Engine) -> Result<(), String> {
     }
     let defaults = defaults(&engine.config);
     for words in lines {
-        // A `user` line defines the user from scratch. So a line for the `default` user does not inherit that user's
-        // built-in permissions.
-        let mut user = declared(words, &defaults)?;
-        if words[0] == b"default" {
-            honor_requirepass(engine, &mut user);
-        }
         engine
             .acl
             .users
-            .put(&words[0], user, &defaults)
+            .put(&words[0], user_of_line(engine, words)?, &defaults)
             .map_err(|error| error.to_string())?;
     }
     Ok(())
+}
+
+/// Returns the user that the arguments of a `user` line define. The line defines the user from scratch, so a line for
+/// the `default` user does not inherit that user's built-in permissions.
+fn user_of_line(engine: &Engine, words: &[Vec<u8>]) -> Result<User, String> {
+    let mut user = declared(words, &defaults(&engine.config))?;
+    if words[0] == b"default" {
+        honor_requirepass(engine, &mut user);
+    }
+    Ok(user)
+}
+
+/// Returns `true` if the arguments of a `user` line define an existing user as it is now.
+pub fn is_current_line(engine: &Engine, words: &[Vec<u8>]) -> bool {
+    engine.acl.users.get(&words[0]).is_some_and(|account| {
+        user_of_line(engine, words).is_ok_and(|user| user.text() == account.user().text())
+    })
 }
 
 /// Reloads the ACL file, replacing all users. Closes connections whose user was removed or whose subscriptions are no

@@ -10,8 +10,8 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Scope, SecretArgs, Spec};
-use holdfast_config::{Param, UserLine};
-use holdfast_engine::acl::Acl;
+use holdfast_config::{CurrentUsers, Param, UserLine};
+use holdfast_engine::acl::{Acl, is_current_line};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster_wide, help};
@@ -204,10 +204,15 @@ fn rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         }
         accounts.iter().map(line).collect()
     });
+    let is_current = |words: &[Vec<u8>]| is_current_line(&server.engine, words);
+    let users = users.as_deref().map(|lines| CurrentUsers {
+        lines,
+        is_current: &is_current,
+    });
     server
         .engine
         .config
-        .rewrite(users.as_deref())
+        .rewrite(users.as_ref())
         .map_err(ServerError::new)?;
     tracing::info!("CONFIG REWRITE executed with success.");
     call.ok()
