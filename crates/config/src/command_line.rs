@@ -58,9 +58,11 @@ pub fn parse_command_line(
     let words = rest.iter().enumerate().filter(|(index, _)| !is_stdin(*index));
     let options = option_lines(&words.map(|(_, word)| word.as_bytes()).collect::<Vec<_>>());
     if from_stdin {
+        settings.allow_user_overrides();
         settings.read_stream(stdin)?;
     }
     environment::read_secrets(&mut settings)?;
+    settings.allow_user_overrides();
     settings.read_text("command line", &options)?;
     settings.check()?;
     Ok(Invocation::Run {

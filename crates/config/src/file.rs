@@ -111,6 +111,8 @@ pub struct Settings {
     /// The secrets that environment variables have set.
     pub(super) environment: Vec<(Param, Vec<u8>)>,
     pub(super) file: Option<PathBuf>,
+    /// The users from earlier sources, which the current source may define again.
+    overridable_users: BTreeSet<Vec<u8>>,
     /// True once a `save` line has been read. The first `save` line replaces the default save points, and later lines
     /// add more.
     save_seen: bool,
@@ -147,6 +149,7 @@ impl Settings {
             module_directives: BTreeSet::new(),
             environment: Vec::new(),
             file: None,
+            overridable_users: BTreeSet::new(),
             save_seen: false,
             open: Vec::new(),
         }
@@ -221,6 +224,12 @@ impl Settings {
             })?;
         }
         Ok(())
+    }
+
+    /// Lets the next source replace each user that has been defined so far.
+    pub(super) fn allow_user_overrides(&mut self) {
+        let users = self.lines.iter().filter(|(param, _)| *param == Param::User);
+        self.overridable_users = users.map(|(_, words)| words[0].clone()).collect();
     }
 
     /// Checks for conflicting settings after all sources have been read.
@@ -305,9 +314,13 @@ impl Settings {
         self.assign(param, args)
     }
 
-    /// Validates a user's rules immediately, so that the error can include the line number.
-    fn check_user(&self, words: &[Vec<u8>]) -> Result<(), Fault> {
+    /// Validates a user's rules immediately, so that the error can include the line number. Drops the line that
+    /// an earlier source has for this user.
+    fn check_user(&mut self, words: &[Vec<u8>]) -> Result<(), Fault> {
         let is_known = |(param, known): &(Param, Vec<Vec<u8>>)| *param == Param::User && known[0] == words[0];
+        if self.overridable_users.remove(&words[0]) {
+            self.lines.retain(|line| !is_known(line));
+        }
         if self.lines.iter().any(is_known) {
             let name = String::from_utf8_lossy(&words[0]);
             return Err(Fault::Line(format!(

@@ -303,3 +303,22 @@ fn a_rewrite_fails_only_if_an_included_user_has_changed() -> Result<()> {
     ensure!(users.contains("alice on"), "{users}");
     Ok(())
 }
+
+#[test]
+fn a_user_on_the_command_line_overrides_the_rewritten_file() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let file = home.path().join("h.conf");
+    std::fs::write(&file, "")?;
+    for (password, other) in [("old", "new"), ("new", "old")] {
+        let options = Options::new()
+            .config(&file)
+            .dir(home.path())
+            .directive("user bob on +@all", &format!(">{password}"));
+        let server = Server::start(Role::Subject, &options)?;
+        let mut client = server.connect()?;
+        ensure!(client.call(&["AUTH", "bob", other])?.is_error());
+        assert_eq!(client.call(&["AUTH", "bob", password])?, Reply::ok());
+        assert_eq!(client.command("CONFIG REWRITE")?, Reply::ok());
+    }
+    Ok(())
+}
