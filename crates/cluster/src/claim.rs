@@ -33,8 +33,8 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     let Some(counts) = count(cluster).await else {
         return;
     };
-    let has_keys = counts.iter().any(|keys| *keys > 0);
-    cluster.origin.has_loaded_keys.store(has_keys, Ordering::Relaxed);
+    let keys = counts.iter().sum();
+    cluster.origin.loaded_keys.store(keys, Ordering::Relaxed);
     if cluster.is_converting() {
         return;
     }

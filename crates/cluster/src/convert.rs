@@ -24,10 +24,12 @@ use holdfast_config::Config;
 use holdfast_engine::routing::endpoint;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::{claim, slots};
 use crate::Cluster;
 use crate::plane::PlaneError;
+use crate::requests::{self, NodeRequest};
 use nodes_conf::{Named, NodesConf};
 
 /// Interval between the log messages that report missing nodes, in ms.
@@ -139,6 +141,11 @@ impl Conversion {
     /// Returns this node's id.
     pub fn me(&self) -> NodeId {
         self.conf.me
+    }
+
+    /// Returns `true` if this node was a replica.
+    pub(crate) fn was_replica(&self) -> bool {
+        self.conf.nodes[&self.me()].former.primary.is_some()
     }
 
     /// Restores the original name of Redis's `nodes.conf` after a failed startup. Does nothing if an earlier startup
@@ -396,4 +403,45 @@ fn converted(cluster: &Arc<Cluster>, view: &View, conversion: &Conversion) {
              CLUSTER REPLICATE). Redis's file is kept as {kept}."
         );
     }
+}
+
+/// How much data a node has loaded at startup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LoadedData {
+    /// The fingerprint of the replication ID, and the offset. An AOF that Redis wrote has neither.
+    position: Option<(u64, u64)>,
+    keys: u64,
+}
+
+impl LoadedData {
+    pub(crate) fn of(cluster: &Cluster) -> Self {
+        let position = cluster.persistence.loading.at_start.lock().position;
+        Self {
+            position: position.map(|(id, offset)| (id.fingerprint(), offset)),
+            keys: cluster.origin.loaded_keys.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns `true` if a primary with this data lacks nothing that its `replica` has, as far as their files tell.
+    pub(crate) fn covers(&self, replica: &Self) -> bool {
+        match self.position.zip(replica.position) {
+            Some(((id, offset), (replica_id, replica_offset))) => {
+                id == replica_id && offset >= replica_offset
+            }
+            None => self.keys >= replica.keys,
+        }
+    }
+}
+
+/// Returns `true` if the primary of this converted replica confirms that its files were not behind those of this node.
+pub(crate) async fn primary_has_loaded_as_much(cluster: &Cluster) -> bool {
+    let view = cluster.view();
+    let Some(group) = view.my_node_group().filter(|_| !view.is_primary()) else {
+        return false;
+    };
+    let request = NodeRequest::CheckLoaded(LoadedData::of(cluster));
+    let timeout = cluster.engine.config.cluster_node_timeout();
+    requests::send(cluster, group.primary, request, timeout)
+        .await
+        .is_ok()
 }

@@ -3,7 +3,7 @@
 //!
 //! Must not know: how the leader chooses a primary.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::election::DataSource;
@@ -19,8 +19,10 @@ use crate::{Cluster, obsolete};
 /// What this node knows about the origin of its data.
 #[derive(Debug, Default)]
 pub(crate) struct DataOrigin {
-    /// True if the files had any keys at startup.
-    pub has_loaded_keys: AtomicBool,
+    /// Number of keys that the files had at startup.
+    pub loaded_keys: AtomicU64,
+    /// True if this process has started from the files of a replica in a Redis Cluster.
+    pub was_redis_replica: AtomicBool,
     /// True while the loaded keys of migrated slots may still have to be saved.
     pub is_checking_strays: AtomicBool,
     /// The last known position, once this node has served or replicated its node group's data.
@@ -71,7 +73,7 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
     // Report the position from the files, because the log gets a new replication ID at startup.
     let files = *cluster.persistence.loading.at_start.lock();
     let position = files.position.map(position).unwrap_or_default();
-    let source = if position.offset == 0 && !origin.has_loaded_keys.load(Ordering::Relaxed) {
+    let source = if position.offset == 0 && origin.loaded_keys.load(Ordering::Relaxed) == 0 {
         DataSource::Empty
     } else if files.is_aof {
         DataSource::AppendOnlyFile

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use holdfast_base_threads::{blocking, control};
 use holdfast_cluster_state::state::{Dropped, Observed, View};
-use holdfast_cluster_state::{NodeId, SLOTS};
+use holdfast_cluster_state::{NodeId, SLOTS, SlotSet};
 use holdfast_storage::keyspace::StripeSet;
 use parking_lot::Mutex;
 
-use crate::{Cluster, history};
+use crate::{Cluster, claim, convert, history, slots};
 
 /// Interval between attempts to save the keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,14 +26,25 @@ const FAILURE_MEMORY: Duration = Duration::from_secs(5);
 /// Whether this node has such keys.
 #[derive(Debug, Default)]
 pub(crate) struct ObsoleteKeys {
-    /// Set when the node leaves. Only [`set_aside`] clears it, whatever role or slots the node gets meanwhile.
+    /// Set when the node leaves. Only [`set_aside`] and [`note_resumed`] clear it, whatever role or slots the node gets meanwhile.
     pub exist: AtomicBool,
+    /// Set if the node has left as a primary. Its keys then need no save if they turn out to be elsewhere.
+    former_primary: Mutex<Option<FormerPrimary>>,
     /// Held while the keys are saved.
     saving: Mutex<()>,
     /// True while a task saves the keys, or waits after a failed attempt.
     has_task: AtomicBool,
     /// When each node last counted as failed. The control plane forgets that as soon as this node leaves its cluster.
     last_failed: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+/// What may show that other nodes have the keys of a primary that has left its node group.
+#[derive(Clone, Debug)]
+enum FormerPrimary {
+    /// Migrations have copied the keys of all slots except these.
+    Unmigrated(SlotSet),
+    /// The node was a replica in a Redis Cluster, and has been a primary only during the conversion.
+    RedisReplica,
 }
 
 /// Remembers which nodes have failed. Call this on each cron tick.
@@ -50,7 +61,14 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
     let has_left_cluster = before.state.cluster != view.state.cluster;
     let has_left_group = group_of(before) != group_of(view);
     // A node that restarts while it joins a cluster begins without a group.
-    if group_of(before).is_none() || !has_left_cluster && !has_left_group {
+    if group_of(before).is_none() {
+        return;
+    }
+    // A primary that moves to another cluster takes its keys along, unless it becomes a replica there.
+    if before.is_primary() && has_left_group && !(has_left_cluster && view.is_primary()) {
+        return mark_former_primary(cluster, before, view);
+    }
+    if !has_left_cluster && !has_left_group {
         return;
     }
     // Only its link shows a replica that its primary is alive, and that its keys are this group's. The planner has just
@@ -85,14 +103,50 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
     }
 }
 
+/// Marks the keys of a primary that has lost its node group. The cluster state cannot tell whether it has any, because they may
+/// come from its files, or from changes that a recovery has undone.
+fn mark_former_primary(cluster: &Cluster, before: &View, view: &View) {
+    let Some(group) = before.my_node_group().map(|group| group.id) else {
+        return;
+    };
+    // A write to one of the group's slots may still be running. Keys that wait for a flush were judged before.
+    let may_have_keys = may_have_data(cluster) || before.state.may_have_keys(group);
+    if !may_have_keys || cluster.is_flush_pending() {
+        return;
+    }
+    // Keys from a snapshot may be older than the migration of their slot, and its target may have lost them.
+    let is_checked = before.state.cluster == view.state.cluster
+        && !cluster.engine.is_loading()
+        && !claim::is_checking_strays(cluster);
+    let is_stray = |slot| {
+        let dropped = Dropped::Strays { group, slot };
+        is_checked && view.state.check_drop(dropped, Observed::NOTHING).is_ok()
+    };
+    let is_converted =
+        before.state.assigned() == 0 && cluster.origin.was_redis_replica.load(Ordering::Relaxed);
+    let former = match is_converted {
+        true => FormerPrimary::RedisReplica,
+        false => FormerPrimary::Unmigrated((0..SLOTS).filter(|slot| !is_stray(*slot)).collect()),
+    };
+    let mut former_primary = cluster.obsolete.former_primary.lock();
+    if !cluster.obsolete.exist.swap(true, Ordering::AcqRel) {
+        *former_primary = Some(former);
+    }
+}
+
 /// Marks this node's data as obsolete, and returns `true`, if it was once removed and has no use for keys now.
 pub(crate) fn mark(cluster: &Cluster, view: &View) -> bool {
-    let engine = &cluster.engine;
-    let may_have_data =
-        engine.is_loading() || !engine.keyspace.is_empty() || engine.transactions.open_record_count() > 0;
-    let is_obsolete = may_have_data && cluster.plane().group().was_removed && is_unused(view);
+    let is_obsolete = may_have_data(cluster) && cluster.plane().group().was_removed && is_unused(view);
     cluster.obsolete.exist.fetch_or(is_obsolete, Ordering::AcqRel);
     is_obsolete
+}
+
+/// Clears the mark of a former primary after a partial resync, which shows that its new primary has all its data.
+pub(crate) fn note_resumed(cluster: &Cluster) {
+    let mut former_primary = cluster.obsolete.former_primary.lock();
+    if former_primary.take().is_some() {
+        cluster.obsolete.exist.store(false, Ordering::Release);
+    }
 }
 
 /// Starts to discard a primary's obsolete keys when that is safe. Returns `true` while nothing else may delete them.
@@ -139,7 +193,7 @@ fn request_flush(cluster: &Cluster) {
     cluster.plane().set_flush_pending(is_unused(&cluster.view()));
 }
 
-/// Saves the obsolete keys, and returns `true` if there were any. They may include writes that a lossy failover has dropped.
+/// Saves the obsolete keys, and returns `true` if that was needed. They may include writes that a lossy failover has dropped.
 /// Blocks.
 ///
 /// # Errors
@@ -150,12 +204,28 @@ pub(crate) fn set_aside(cluster: &Cluster) -> Result<bool, String> {
     if !keys.exist.load(Ordering::Acquire) {
         return Ok(false);
     }
-    let has_keys = !cluster.engine.keyspace.is_empty();
-    if has_keys {
+    let must_save = !cluster.engine.keyspace.is_empty() && !are_elsewhere(cluster);
+    if must_save {
         history::set_aside(cluster, "This node has left a shard that may lack its keys")?;
     }
+    let mut former_primary = keys.former_primary.lock();
+    *former_primary = None;
     keys.exist.store(false, Ordering::Release);
-    Ok(has_keys)
+    Ok(must_save)
+}
+
+/// Returns `true` if this node has left as a primary, and other nodes have its keys. Blocks.
+fn are_elsewhere(cluster: &Cluster) -> bool {
+    let former_primary = cluster.obsolete.former_primary.lock().clone();
+    former_primary.is_some_and(|former| match former {
+        FormerPrimary::Unmigrated(slots) => slots::with_keys(&cluster.engine.keyspace, &slots).is_empty(),
+        FormerPrimary::RedisReplica => control::block_on(convert::primary_has_loaded_as_much(cluster)),
+    })
+}
+
+fn may_have_data(cluster: &Cluster) -> bool {
+    let engine = &cluster.engine;
+    engine.is_loading() || !engine.keyspace.is_empty() || engine.transactions.open_record_count() > 0
 }
 
 fn is_unused(view: &View) -> bool {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::{CallService, Request};
 use crate::cluster_wide::{self, rights};
+use crate::convert::LoadedData;
 use crate::plane::PlaneError;
 use crate::{Cluster, slot_owner};
 
@@ -30,6 +31,8 @@ pub(crate) enum NodeRequest {
     /// Fails if a client without a password must not change users, because the node's configuration protects `user`.
     /// `password` is the hash of one that the client knows, in hex.
     CheckOpenUser { user: Vec<u8>, password: Option<String> },
+    /// Fails if the node has loaded less data than its replica, which sends this after a conversion.
+    CheckLoaded(LoadedData),
 }
 
 /// A request, and the revision of the cluster state that the node must apply first.
@@ -80,7 +83,7 @@ pub(crate) async fn respond(
             }
         }
         // A node that is behind must be able to object too.
-        NodeRequest::CheckOpenUser { .. } => {}
+        NodeRequest::CheckOpenUser { .. } | NodeRequest::CheckLoaded(_) => {}
     }
     match perform(Arc::clone(&cluster), request).await {
         Ok(()) => Ok(cluster.view().state.revision),
@@ -100,6 +103,10 @@ async fn perform(cluster: Arc<Cluster>, request: NodeRequest) -> Result<(), Plan
         NodeRequest::CheckOpenUser { user, password } => {
             rights::allow_open_user(&cluster, &user, password.as_deref())
         }
+        NodeRequest::CheckLoaded(replica) => match LoadedData::of(&cluster).covers(&replica) {
+            true => Ok(()),
+            false => Err(PlaneError::Failed("The replica has loaded more data".to_owned())),
+        },
         NodeRequest::ApplyState | NodeRequest::ApplyUsers => Ok(()),
     }
 }

@@ -1,6 +1,7 @@
 //! Starts cluster mode, and registers the cluster with the layers below it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_base_net::client::ClientLimits;
@@ -19,7 +20,8 @@ use super::failover::{self, FailoverRequest, ManualFailover};
 use super::round_pace::RoundPace;
 use super::search::SearchNode;
 use super::{
-    Cluster, ViewOwner, convert, dial, events, form, group, history, in_sync, react, requests, service, shape,
+    Cluster, ViewOwner, convert, dial, events, form, group, history, in_sync, obsolete, react, requests,
+    service, shape,
 };
 use crate::plane::ClusterControl;
 
@@ -90,6 +92,11 @@ pub fn start(
     security.set_access(BusRules::new(&cluster));
     cluster.search.get_or_init(|| SearchNode::start(search, &cluster));
     cluster.calls.connect(calls);
+    let was_replica = conversion.as_ref().is_some_and(convert::Conversion::was_replica);
+    cluster
+        .origin
+        .was_redis_replica
+        .store(was_replica, Ordering::Relaxed);
     *cluster.conversion.lock() = conversion.map(Arc::new);
     react::set_limits(&cluster);
     events::observe(&cluster);
@@ -164,6 +171,10 @@ impl ClusterHooks for Cluster {
 
     fn before_full_sync(&self, id: ReplId) -> Result<(), String> {
         history::before_full_sync(self, id)
+    }
+
+    fn resumed(&self) {
+        obsolete::note_resumed(self);
     }
 }
 

@@ -119,6 +119,8 @@ pub trait ClusterHooks: Send + Sync {
     /// # Errors
     /// Returns a message for the log if the data must not be replaced yet.
     fn before_full_sync(&self, id: ReplId) -> Result<(), String>;
+    /// Called on a replica after its primary has accepted a partial resync.
+    fn resumed(&self);
 }
 
 impl Replication {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
-use holdfast_tests::cluster::{Cluster, Node, run_redis_cli, slot_of};
+use holdfast_tests::cluster::{Cluster, Node, have_settled, run_redis_cli, slot_of};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::{wait_for, wait_until};
@@ -204,7 +204,6 @@ fn a_replica_that_leaves_saves_its_data_only_if_its_primary_is_down() -> Result<
         nodes.replicate_and_wait(replica, SOURCE)?;
         wait_for_keys(&nodes[replica], 1)?;
     }
-    let has_saved = |nodes: &Cluster, node| nodes.data_dir(node).join("dump.rdb.lost-writes").exists();
     nodes[1].ok("CLUSTER REPLICATE NO ONE")?;
     ensure!(!has_saved(&nodes, 1));
 
@@ -680,5 +679,120 @@ fn a_snapshot_that_fails_to_load_after_a_promotion_stays_on_disk() -> Result<()>
         "{}",
         replica.log()
     );
+    Ok(())
+}
+
+fn has_saved(nodes: &Cluster, node: usize) -> bool {
+    nodes.data_dir(node).join("dump.rdb.lost-writes").exists()
+}
+
+/// Waits until the node has saved `count` keys and then dropped them.
+fn wait_until_set_aside(nodes: &Cluster, node: usize, count: i64) -> Result<()> {
+    nodes.wait_until_empty(node)?;
+    assert_eq!(saved_keys(nodes, node)?, Reply::Integer(count));
+    Ok(())
+}
+
+/// Runs a standalone server on the files of a killed node, sets `key`, and kills the server.
+fn set_outside_the_cluster(nodes: &Cluster, node: usize, key: &str, value: &str) -> Result<()> {
+    let options = Options::new()
+        .dir(&nodes.data_dir(node))
+        .directive("appendonly", "yes");
+    let server = Server::start(Role::Subject, &options)?;
+    ensure!(server.connect()?.call(&["SET", key, value])? == Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn a_node_with_keys_saves_them_when_the_layout_makes_it_a_replica() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, &[("appendonly", "yes")])?;
+    // The layout makes the node with the lowest port the primary.
+    let replica = usize::from(nodes.address(0).port() < nodes.address(1).port());
+    (0..2).for_each(|node| nodes.kill(node));
+    set_outside_the_cluster(&nodes, replica, "k", "v")?;
+    let layout = [
+        ("cluster-initial-primaries", "1"),
+        ("cluster-replicas-per-primary", "2"),
+    ];
+    for node in 0..2 {
+        for (name, value) in layout {
+            nodes.set_at_next_start(node, name, value);
+        }
+        nodes.restart_node(node)?;
+    }
+    let last = nodes.add_node(&layout)?;
+    nodes.meet(last, 0)?;
+    wait_until_set_aside(&nodes, replica, 1)?;
+    ensure!(!has_saved(&nodes, 1 - replica) && !has_saved(&nodes, last));
+    Ok(())
+}
+
+/// The voter that misses changes, and later recovers the cluster alone.
+const SURVIVOR: usize = 2;
+
+/// Starts three voters, of which the first owns all slots and the key `k`.
+fn start_three_voters() -> Result<Cluster> {
+    let nodes = Cluster::one_owner(3, &[("appendonly", "yes"), ("cluster-node-timeout", "3000")])?;
+    set(&nodes, "k", "v")?;
+    Ok(nodes)
+}
+
+/// Kills the survivor once it has the current state, and waits until the others can change that.
+fn kill_survivor(nodes: &mut Cluster) -> Result<()> {
+    wait_until("all have the state", || {
+        have_settled(nodes, &["cluster_raft_voters:3"])
+    })?;
+    nodes.kill(SURVIVOR);
+    wait_until("the others have a leader", || {
+        Ok(nodes[SOURCE].ok("ACL SETUSER probe").is_ok())
+    })
+}
+
+fn move_key(nodes: &Cluster, from: usize, to: usize) -> Result<()> {
+    let name = nodes.migrate(from, to, slot_of(b"k"), slot_of(b"k"))?;
+    assert_eq!(nodes.wait_for_migration(from, &name)?, "success");
+    nodes.wait_until_empty(from)
+}
+
+/// Recovers the cluster with the survivor's state. The node `paused` sees that without a restart.
+fn recover_with_older_state(nodes: &mut Cluster, paused: Option<usize>) -> Result<()> {
+    for node in [SOURCE, TARGET] {
+        match paused == Some(node) {
+            true => nodes.stop(node)?,
+            false => nodes.kill(node),
+        }
+    }
+    nodes.restart_node(SURVIVOR)?;
+    nodes[SURVIVOR].ok("CLUSTER FAILOVER TAKEOVER")?;
+    for node in [SOURCE, TARGET] {
+        match paused == Some(node) {
+            true => nodes.resume(node)?,
+            false => nodes.restart_node(node)?,
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_primary_saves_its_keys_when_a_recovery_makes_it_a_replica_again() -> Result<()> {
+    let mut nodes = start_three_voters()?;
+    nodes.replicate_and_wait(TARGET, SOURCE)?;
+    wait_for_info(&nodes[SOURCE], "cluster_in_sync_replicas:1")?;
+    kill_survivor(&mut nodes)?;
+    nodes[TARGET].ok("CLUSTER REPLICATE NO ONE")?;
+    nodes.wait_until_empty(TARGET)?;
+    move_key(&nodes, SOURCE, TARGET)?;
+    recover_with_older_state(&mut nodes, Some(TARGET))?;
+    wait_until_set_aside(&nodes, TARGET, 1)
+}
+
+#[test]
+fn a_drained_primary_becomes_a_replica_without_saving() -> Result<()> {
+    let nodes = Cluster::one_owner(3, &[])?;
+    nodes[SOURCE].ok("DEBUG POPULATE 20000")?;
+    let name = nodes.migrate(SOURCE, TARGET, 0, 16383)?;
+    assert_eq!(nodes.wait_for_migration(SOURCE, &name)?, "success");
+    nodes.replicate_and_wait(SOURCE, TARGET)?;
+    ensure!(!has_saved(&nodes, SOURCE));
     Ok(())
 }

@@ -140,6 +140,9 @@ fn convert_and_return(role: Role) -> Result<()> {
     cluster.wait_until_healthy()?;
     assert_eq!(layout(&cluster)?, before);
     assert_eq!(digests(&cluster)?, data);
+    for dir in &dirs {
+        ensure!(!dir.join("dump.rdb.lost-writes").exists(), "{}", cluster.logs());
+    }
     for name in &functions {
         wait_until("the libraries are merged", || {
             Ok(!cluster.connect(0)?.call(&["FCALL_RO", name, "0"])?.is_error())
@@ -258,10 +261,12 @@ impl Two {
         let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
         let mut nodes = Vec::new();
         for me in 0..2 {
-            if let Some(key) = keys[me] {
+            if let Some(keys) = keys[me] {
                 let server = Server::start(Role::Oracle, &Options::new().dir(dirs[me].path()))?;
                 let mut client = server.connect()?;
-                client.call(&["SET", key, "1"])?;
+                for key in keys.split(' ') {
+                    client.call(&["SET", key, "1"])?;
+                }
                 client.call(&["SAVE"])?;
             }
             let mut file = String::new();
@@ -310,6 +315,22 @@ fn replica_with_data_replaces_an_empty_primary() -> Result<()> {
     two.wait_for(1, &["GET", "key"], "\"1\"")?;
     two.wait_for(0, &["ROLE"], "slave")?;
     two.wait_for(0, &["DBSIZE"], "1")
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn replica_saves_its_data_only_if_it_has_more_than_its_primary() -> Result<()> {
+    let lines = [
+        "master - 0 0 1 connected 0-16383",
+        &format!("slave {} 0 0 1 connected", IDS[0]),
+    ];
+    for (keys, is_saved) in [("a", false), ("a b", true)] {
+        let two = Two::start(lines, [Some("a"), Some(keys)], [true; 2])?;
+        two.wait_for(1, &["INFO", "replication"], "master_link_status:up")?;
+        let file = two.nodes[1].dir().join("dump.rdb.lost-writes");
+        assert_eq!(file.exists(), is_saved, "{}", two.logs());
+    }
+    Ok(())
 }
 
 #[test]

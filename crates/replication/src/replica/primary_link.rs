@@ -169,7 +169,12 @@ fn follow(
             }
             full_sync(replication, link, &mut socket, &mut applier, (id, offset))?;
         }
-        HandshakeStep::Continue { id } => resume(replication, link, id)?,
+        HandshakeStep::Continue { id } => {
+            resume(replication, link, id)?;
+            if let Some(cluster) = replication.hooks() {
+                cluster.resumed();
+            }
+        }
         HandshakeStep::Wait | HandshakeStep::Send(_) => return Err(LinkError::Stopped), // `perform_handshake` returns neither step
     }
     let follower = &replication.follower;
