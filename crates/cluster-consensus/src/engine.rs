@@ -163,6 +163,8 @@ pub struct ConsensusEngine {
     /// The CLUSTER MEET requests whose nodes are in one cluster, but not yet known to all members.
     introductions: Vec<joining::UnconfirmedMeet>,
     founder: bool,
+    /// Number of rounds of greetings since this node has found that it is the first seed.
+    founder_greetings: u64,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
     /// The members that have sent this node a message that was meant for another node. They wrongly believe that the
@@ -302,6 +304,7 @@ impl ConsensusEngine {
             meeting: BTreeMap::new(),
             introductions: Vec::new(),
             founder: false,
+            founder_greetings: 0,
             learned,
             mistaken: BTreeSet::new(),
             named: BTreeMap::new(),

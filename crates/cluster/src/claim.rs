@@ -2,6 +2,8 @@
 //! claims such a slot if it is unassigned. If another node owns the slot, this node marks it as importing. The keys are
 //! then neither served nor lost, and `redis-cli --cluster fix` can find them.
 //!
+//! A new node with `cluster-seeds` may be a member that has lost its cluster file, so it first looks for its cluster.
+//!
 //! Must not know: the format of files.
 
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use holdfast_engine::wait::WaitReason;
 
 use super::{doubtful_keys, migration, react, slots};
 use crate::plane::PlaneError;
-use crate::{Cluster, history};
+use crate::{Cluster, history, obsolete};
 
 /// Says why an import has to wait for [`is_checking_strays`].
 pub(crate) const UNSAVED_STRAYS: &str =
@@ -26,6 +28,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between the first assignment of a slot and this node's claims. An operator assigns slots to one node at a time.
 const ASSIGNMENT_GRACE_TIME: Duration = Duration::from_millis(500);
+/// Interval between checks whether a node that waits with its keys may claim their slots.
+const DECISION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs after this node has loaded its data. If a loaded key belongs to a slot without an owner, the node claims that
 /// slot. A replica claims no slots.
@@ -38,7 +42,14 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     if cluster.is_converting() {
         return;
     }
-    if is_undecided(cluster) {
+    let must_ask_seeds = cluster.view().state.assigned() == 0 && obeys_seeds(cluster);
+    if keys > 0 && must_ask_seeds {
+        tracing::warn!(
+            "This node has keys but no slots, and looks for its cluster through cluster-seeds. If there is none, only the \
+             first seed takes the slots of its keys. To create the cluster on another node, use CLUSTER ADDSLOTSRANGE"
+        );
+    }
+    if keys > 0 && (must_ask_seeds || is_undecided(cluster)) {
         let cluster = Arc::clone(cluster);
         control::spawn(async move { wait_until_decided(&cluster).await });
     } else {
@@ -46,27 +57,42 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Returns `true` if the cluster has several nodes but no slot is assigned yet.
+/// Returns `true` if this node has seeds. They do not matter to a removed node, whose keys are obsolete anyway.
+fn obeys_seeds(cluster: &Cluster) -> bool {
+    !cluster.engine.config.cluster_seeds().is_empty() && !cluster.plane().group().was_removed
+}
+
+/// Returns `true` if no slot is assigned yet, and the cluster has several nodes or this node still looks for it.
 ///
 /// The assignment will come from an operator, from `cluster-initial-primaries` or from a Redis Cluster conversion. A
 /// node must not claim slots before then. Otherwise the cluster would count as already formed, and the other nodes
 /// would get no slots.
 fn is_undecided(cluster: &Cluster) -> bool {
+    let must_join = obeys_seeds(cluster) && cluster.plane().group().must_join;
     let state = &cluster.view().state;
-    state.nodes.len() > 1 && state.assigned() == 0
+    (must_join || state.nodes.len() > 1) && state.assigned() == 0
 }
 
 async fn wait_until_decided(cluster: &Arc<Cluster>) {
-    let decided = || (!is_undecided(cluster)).then_some(());
-    cluster.view_changed.until(decided).await;
-    tokio::time::sleep(ASSIGNMENT_GRACE_TIME).await;
-    unclaimed(cluster).await;
+    loop {
+        while is_undecided(cluster) {
+            tokio::time::sleep(DECISION_POLL_INTERVAL).await;
+        }
+        tokio::time::sleep(ASSIGNMENT_GRACE_TIME).await;
+        if !is_undecided(cluster) {
+            return unclaimed(cluster).await;
+        }
+    }
 }
 
 /// Runs after a Redis Cluster has been converted. Handles the keys that are stored on this node although it does not
 /// own their slot. Such keys exist if a slot was migrating when Redis was stopped.
 pub async fn unclaimed(cluster: &Arc<Cluster>) {
-    if let Some(counts) = count(cluster).await {
+    // Check before the count, because the flush may end right after it.
+    cluster.view_owner.applied().await;
+    if !cluster.is_discarding()
+        && let Some(counts) = count(cluster).await
+    {
         claim(cluster, &counts).await;
     }
 }
@@ -86,8 +112,11 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     let (me, mut free, mut others) = (view.me, SlotSet::new(), 0);
     let migrated_slots = migrated_slots(&view);
     if counts.iter().any(|keys| *keys > 0) {
+        // Applying the view may show that the keys are obsolete.
+        cluster.view_owner.applied().await;
         start_discarding(cluster);
-        if crate::obsolete::mark(cluster, &view) {
+        obsolete::mark(cluster, &view);
+        if cluster.is_discarding() && obsolete::is_unused(&view) {
             return;
         }
     }

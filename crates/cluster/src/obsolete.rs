@@ -68,6 +68,9 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
     if before.is_primary() && has_left_group && !(has_left_cluster && view.is_primary()) {
         return mark_former_primary(cluster, before, view);
     }
+    if has_left_cluster && has_found_running_cluster(cluster, before, view) && may_have_data(cluster) {
+        return cluster.obsolete.exist.store(true, Ordering::Release);
+    }
     if !has_left_cluster && !has_left_group {
         return;
     }
@@ -103,6 +106,14 @@ pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
     }
 }
 
+/// Returns `true` if a new node with seeds has joined a cluster in which all slots have other owners. Its files are then
+/// probably those of a member that has lost its cluster file.
+fn has_found_running_cluster(cluster: &Cluster, before: &View, view: &View) -> bool {
+    let is_new = before.state.assigned() == 0 && !cluster.is_converting();
+    let has_seeds = !cluster.engine.config.cluster_seeds().is_empty();
+    is_new && has_seeds && view.state.assigned() == usize::from(SLOTS) && is_unused(view)
+}
+
 /// Marks the keys of a primary that has lost its node group. The cluster state cannot tell whether it has any, because they may
 /// come from its files, or from changes that a recovery has undone.
 fn mark_former_primary(cluster: &Cluster, before: &View, view: &View) {
@@ -134,11 +145,10 @@ fn mark_former_primary(cluster: &Cluster, before: &View, view: &View) {
     }
 }
 
-/// Marks this node's data as obsolete, and returns `true`, if it was once removed and has no use for keys now.
-pub(crate) fn mark(cluster: &Cluster, view: &View) -> bool {
+/// Marks this node's data as obsolete if it was once removed and has no use for keys now.
+pub(crate) fn mark(cluster: &Cluster, view: &View) {
     let is_obsolete = may_have_data(cluster) && cluster.plane().group().was_removed && is_unused(view);
     cluster.obsolete.exist.fetch_or(is_obsolete, Ordering::AcqRel);
-    is_obsolete
 }
 
 /// Clears the mark of a former primary after a partial resync, which shows that its new primary has all its data.
@@ -228,7 +238,8 @@ fn may_have_data(cluster: &Cluster) -> bool {
     engine.is_loading() || !engine.keyspace.is_empty() || engine.transactions.open_record_count() > 0
 }
 
-fn is_unused(view: &View) -> bool {
+/// Returns `true` if this node has no replicas, and neither owns nor imports a slot.
+pub(crate) fn is_unused(view: &View) -> bool {
     view.my_node_group().is_none_or(|group| {
         group.replicas.is_empty() && !view.state.may_have_keys(group.id) && view.incoming_slots().is_empty()
     })

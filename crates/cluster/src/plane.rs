@@ -107,7 +107,7 @@ pub struct GroupStatus {
     pub is_confirmed: bool,
     /// True if a cluster has ever removed this node. Its files may then have outdated keys.
     pub was_removed: bool,
-    /// True if this node is alone, and must join a cluster instead of forming one.
+    /// True while this node must not form a cluster, because it joins one or has to look for one.
     pub must_join: bool,
     /// The reason why this node's view no longer follows the cluster, if a fault of this node is the cause.
     pub fault: Option<String>,

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
-use holdfast_tests::cluster::{Cluster, Node, have_settled, run_redis_cli, slot_of};
+use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, have_settled, run_redis_cli, slot_of};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::{wait_for, wait_until};
@@ -794,5 +794,48 @@ fn a_drained_primary_becomes_a_replica_without_saving() -> Result<()> {
     assert_eq!(nodes.wait_for_migration(SOURCE, &name)?, "success");
     nodes.replicate_and_wait(SOURCE, TARGET)?;
     ensure!(!has_saved(&nodes, SOURCE));
+    Ok(())
+}
+
+/// Starts one shard of three nodes with seeds, standalone ports and the key `k`.
+fn start_seeded_shard() -> Result<Cluster> {
+    let setup = Setup {
+        formation: Formation::Seeds,
+        ..Setup::standalone(1, 2)
+    };
+    let nodes = Cluster::start(setup.directive("appendonly", "yes"))?;
+    set(&nodes, "k", "v")?;
+    wait_until("all are in sync", || {
+        let has_key = |node: &Node| node.call(&["DBSIZE"]).is_ok_and(|keys| keys == Reply::Integer(1));
+        Ok(nodes.iter().all(has_key)
+            && have_settled(&nodes, &["cluster_raft_voters:3", "cluster_in_sync_replicas:2"])?)
+    })?;
+    Ok(nodes)
+}
+
+#[test]
+fn a_node_that_has_lost_only_its_cluster_file_joins_through_its_seeds() -> Result<()> {
+    // Node 0 is the first seed.
+    for node in [0, 2] {
+        let mut nodes = start_seeded_shard()?;
+        nodes.terminate(node)?;
+        std::fs::remove_file(nodes.data_dir(node).join("nodes.conf"))?;
+        nodes.restart_node(node)?;
+        wait_for_info(&nodes[node], "cluster_known_nodes:4")?;
+        wait_until_set_aside(&nodes, node, 1)?;
+        ensure!(!nodes[node].text(&["CLUSTER", "NODES"])?.contains("-<-"));
+    }
+    Ok(())
+}
+
+#[test]
+fn the_first_seed_takes_the_slots_of_its_keys_if_no_cluster_runs() -> Result<()> {
+    let mut nodes = start_seeded_shard()?;
+    (0..3).for_each(|node| nodes.kill(node));
+    std::fs::remove_file(nodes.data_dir(0).join("nodes.conf"))?;
+    nodes.restart_node(0)?;
+    wait_for_info(&nodes[0], "cluster_state:ok")?;
+    assert_eq!(nodes[0].text(&["GET", "k"])?, "v");
+    ensure!(!has_saved(&nodes, 0));
     Ok(())
 }

@@ -363,7 +363,7 @@ pub struct ConsensusStatus {
     pub is_confirmed: bool,
     /// True if a cluster has ever removed this node. Its files may then have outdated keys.
     pub was_removed: bool,
-    /// True if this node is alone, and must join a cluster instead of forming one.
+    /// True while this node must not form a cluster, because it joins one or has to look for one.
     pub must_join: bool,
     /// True if this node cannot apply committed entries, because it cannot write them to its log.
     pub is_stale: bool,

@@ -28,6 +28,8 @@ pub const NO_ANSWER: &str = "no answer";
 const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
+/// Number of times that the first seed greets the others before it may assign slots alone. They may be a running cluster.
+const FOUNDER_GREETINGS: u64 = 3;
 /// Maximum number of times that CLUSTER MEET tries to contact a node before giving up.
 const MAX_GREETINGS: u64 = 20;
 /// Number of join requests to send to an unresponsive node before trying the next node.
@@ -125,6 +127,11 @@ impl ConsensusEngine {
             return;
         }
         self.request_join();
+        self.founder_greetings = if self.founder {
+            self.founder_greetings + 1
+        } else {
+            0
+        };
         let (over, going): (Vec<_>, Vec<_>) = self
             .meeting
             .iter_mut()
@@ -167,10 +174,13 @@ impl ConsensusEngine {
         self.meta.stays_out && self.state.nodes.len() == 1
     }
 
-    /// Returns `true` if this node is alone, and was removed or is not the first of its seeds.
+    /// Returns `true` if this node is joining a cluster. Also if it is alone, and was removed, is not the first of its seeds,
+    /// or still waits for their answers.
     pub(super) fn must_join(&self) -> bool {
-        let may_found = self.founder || self.config.seeds.at.is_empty();
-        self.state.nodes.len() == 1 && (self.meta.was_removed || !may_found)
+        let is_joining = self.joining.is_some() || self.state.nodes.is_empty();
+        let has_asked = self.founder && self.founder_greetings >= FOUNDER_GREETINGS;
+        let may_found = has_asked || self.config.seeds.at.is_empty();
+        is_joining || self.state.nodes.len() == 1 && (self.meta.was_removed || !may_found)
     }
 
     fn is_empty(&self) -> bool {
