@@ -839,3 +839,24 @@ fn the_first_seed_takes_the_slots_of_its_keys_if_no_cluster_runs() -> Result<()>
     ensure!(!has_saved(&nodes, 0));
     Ok(())
 }
+
+#[test]
+fn a_recovery_does_not_make_strays_of_keys_that_have_migrated_back() -> Result<()> {
+    for paused in [None, Some(SOURCE)] {
+        let mut nodes = start_three_voters()?;
+        move_key(&nodes, SOURCE, TARGET)?;
+        let target = nodes.address(TARGET).to_string();
+        wait_until("the survivor knows the new owner", || {
+            Ok(format!("{:?}", nodes[SURVIVOR].call(&["GET", "k"])?).contains(&target))
+        })?;
+        kill_survivor(&mut nodes)?;
+        move_key(&nodes, TARGET, SOURCE)?;
+        recover_with_older_state(&mut nodes, paused)?;
+        let mark = format!("[{}-<-", slot_of(b"k"));
+        wait_until("the node with the key imports its slot", || {
+            Ok(nodes[SOURCE].text(&["CLUSTER", "NODES"])?.contains(&mark))
+        })?;
+        assert_eq!(nodes[SOURCE].call(&["DBSIZE"])?, Reply::Integer(1));
+    }
+    Ok(())
+}

@@ -37,10 +37,6 @@ pub fn fork(restored: Restored, name: &ForkName) -> Result<Restored, Malformed> 
         name: name.clone(),
         is_forming: true,
     });
-    // The copy of a migration's target may be older than the migration.
-    for migration in &mut state.finished_migrations {
-        migration.unproven = migration.slots.clone();
-    }
     // The fork's key must not open the original's bus.
     if let Some(key) = state.settings.get_mut(MEMBER_KEY) {
         *key = Sha256::digest([key, &digest[..]].concat()).to_vec().into();

@@ -256,6 +256,8 @@ fn begin_era(
     if let Some(fork) = &mut state.fork {
         fork.is_forming = false;
     }
+    // The lost voters may have moved slots since. In a fork, the copy of a target may be older than its migration.
+    state.distrust_migrations();
     let (term, index) = (state.era << ERA_TERM_BITS, state.era << ERA_INDEX_BITS);
     let voters = vec![meta.node];
     state

@@ -41,6 +41,7 @@ pub struct Migration {
     pub begun: u64,
     /// The slots in which the [group with the strays](Migration::group_with_strays) may have keys that no other group has.
     /// These are all slots until the target has accepted the migration, and later those that the group has used again.
+    /// After a recovery, they are all slots again.
     pub unproven: SlotSet,
 }
 

@@ -100,6 +100,18 @@ impl ClusterState {
         }
     }
 
+    /// Cancels the running migrations, and lets no migration prove that keys are strays. Call this when changes to the state
+    /// may have been lost, because those may have moved any slot again.
+    pub fn distrust_migrations(&mut self) {
+        while let Some(id) = self.migrations.keys().next().copied() {
+            let reason = "the cluster was recovered from a lost majority".to_owned();
+            self.end_migration(id, MigrationPhase::Cancelled(reason));
+        }
+        for migration in &mut self.finished_migrations {
+            migration.unproven = migration.slots.clone();
+        }
+    }
+
     pub(super) fn end_migration(&mut self, id: MigrationId, phase: MigrationPhase) {
         if let Some(mut migration) = self.migrations.remove(&id) {
             if phase == MigrationPhase::Committed {
