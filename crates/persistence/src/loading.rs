@@ -83,8 +83,11 @@ pub enum Existing {
 /// The files from which the server started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LoadedFiles {
-    /// True if the data came from an append-only file.
+    /// True if the data came from an append-only file. One that was changed outside a cluster counts as a snapshot, because
+    /// it proves nothing about the writes that a cluster has acknowledged.
     pub is_aof: bool,
+    /// True if this server is outside a cluster, and has loaded an append-only file that a cluster node may have written.
+    pub must_end_position: bool,
     /// The replication ID and offset of the data, if the files record them.
     pub position: Option<(ReplId, u64)>,
 }

@@ -860,3 +860,23 @@ fn a_recovery_does_not_make_strays_of_keys_that_have_migrated_back() -> Result<(
     }
     Ok(())
 }
+
+#[test]
+fn writes_outside_the_cluster_win_no_election_and_are_saved() -> Result<()> {
+    for is_primary in [false, true] {
+        let mut nodes = start_seeded_shard()?;
+        let primary = nodes.primaries()[0];
+        let outsider = if is_primary { primary } else { (primary + 1) % 3 };
+        (0..3).try_for_each(|node| nodes.stop(node))?;
+        (0..3).for_each(|node| nodes.kill(node));
+        set_outside_the_cluster(&nodes, outsider, "outside", &"x".repeat(10_000))?;
+        (0..3).try_for_each(|node| nodes.restart_node(node))?;
+        nodes.wait_until_healthy()?;
+        assert_eq!(nodes.client().run(&["EXISTS", "outside"])?, Reply::Integer(0));
+        wait_until("the node has synced", || {
+            Ok(nodes[outsider].call(&["DBSIZE"])? == Reply::Integer(1))
+        })?;
+        assert_eq!(saved_keys(&nodes, outsider)?, Reply::Integer(2));
+    }
+    Ok(())
+}

@@ -169,9 +169,13 @@ pub fn create_aof(persistence: &Arc<Persistence>, dir: AofDir) -> Result<(), Sta
 pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, StartError> {
     // The load removes files that this AOF does not need. A failure is final, because the kernel reports it only once.
     dir.sync().map_err(StartError::Sync)?;
-    let end = load_parts(persistence, dir, None)?;
+    let mut end = load_parts(persistence, dir, None)?;
+    let is_in_cluster = persistence.engine.routing.get().is_some();
+    if is_in_cluster && end.was_changed_outside {
+        (end.place, end.position) = (None, None);
+    }
     if let (None, Some((id, offset))) = (end.place, end.position)
-        && persistence.engine.routing.get().is_some()
+        && is_in_cluster
     {
         // Continue the offsets under a new replication ID, so that the cluster can compare them.
         let _all = persistence.engine.keyspace.lock(&StripeSet::All);
@@ -188,11 +192,11 @@ pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, 
 pub fn resume_aof(persistence: &Arc<Persistence>, mut dir: AofDir, end: AofEnd) -> Result<(), StartError> {
     lost_writes::keep_snapshot(persistence)
         .map_err(|error| StartError::NewerSnapshot(saving::path(persistence), error))?;
-    let AofEnd { place, position } = end;
-    let position = place.map(|place| (place.id, place.offset)).or(position);
+    let is_standalone = persistence.engine.routing.get().is_none();
     *persistence.loading.at_start.lock() = LoadedFiles {
-        is_aof: true,
-        position,
+        is_aof: !end.was_changed_outside,
+        must_end_position: is_standalone && (end.position.is_some() || end.was_changed_outside),
+        position: end.place.map(|place| (place.id, place.offset)).or(end.position),
     };
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
     let _later = dir.remove_history();
@@ -241,6 +245,8 @@ pub struct AofEnd {
     pub place: Option<LogPosition>,
     /// The approximate replication ID and offset, if a cluster node has written the file.
     position: Option<(ReplId, u64)>,
+    /// True if a server outside a cluster has changed the data since the file last recorded a position.
+    was_changed_outside: bool,
 }
 
 /// Loads the base and incremental files of an AOF directory.
@@ -281,6 +287,7 @@ pub fn load_parts(
         failed: 0,
         last_annotation: None,
         position: None,
+        was_changed_outside: false,
     };
     let tier = &persistence.engine.cold.tier;
     let has_leftovers = tier.has_leftovers();
@@ -326,7 +333,7 @@ pub fn load_parts(
     // Discard the replication position if any command failed during the load. The command may have succeeded on the
     // replicas, so their data may differ from this server's.
     let last_annotation = loader.last_annotation.take().filter(|_| loader.failed == 0);
-    let position = loader.position;
+    let (position, was_changed_outside) = (loader.position, loader.was_changed_outside);
     drop(loader);
     tracing::info!(
         "DB loaded from append only file: {:.3} seconds",
@@ -336,7 +343,11 @@ pub fn load_parts(
         Some(note) => last_line::read(&note, dir.finished_len().map_err(OpenError::Dir)?),
         None => None,
     };
-    Ok(AofEnd { place, position })
+    Ok(AofEnd {
+        place,
+        position,
+        was_changed_outside,
+    })
 }
 
 /// Removes preallocated space or an incomplete command from the end of the last incremental file. Either can be left
@@ -417,6 +428,8 @@ struct Loader<'a, 'k> {
     last_annotation: Option<Note>,
     /// The replication ID and offset of the data loaded so far, if known.
     position: Option<(ReplId, u64)>,
+    /// True if the last `#POSITION` line so far has ended the position.
+    was_changed_outside: bool,
 }
 
 impl Loader<'_, '_> {
@@ -488,8 +501,11 @@ impl Loader<'_, '_> {
                     false => StartError::Command { path, at, error },
                 });
             }
-            if !matches!(more, Ok(true)) {
-                self.position = reader.last_mark().and_then(position::read).or(self.position);
+            if !matches!(more, Ok(true))
+                && let Some(mark) = reader.last_mark()
+            {
+                self.position = position::read(mark).or(self.position);
+                self.was_changed_outside = position::is_none(mark);
             }
             if !more.map_err(|e| part_error(path, e))? {
                 break;

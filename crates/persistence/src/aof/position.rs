@@ -9,11 +9,17 @@
 //! is needed only in a new file, for a new replication ID, or after commands that the file omits, such as PING. A base
 //! of commands ends with such a line.
 //!
+//! A server outside a cluster that continues a file with a position writes `#POSITION:none` with its first commands. They would
+//! otherwise count as part of the cluster's history.
+//!
 //! A torn write can make the position slightly wrong. It is therefore never used for a partial resync.
 
 use bytes::Bytes;
 use holdfast_persistence_files::aof::PositionMark;
 use holdfast_replication_log::{MAX_OFFSET, ReplId};
+
+/// The text of a line that ends the position.
+const NONE: &str = "none";
 
 /// The position that a reader would compute at the end of the file that is being written.
 #[derive(Debug, Default)]
@@ -34,6 +40,16 @@ impl WrittenPosition {
 /// Returns a `#POSITION` line with its line ending.
 pub(super) fn line(id: ReplId, offset: u64) -> Bytes {
     format!("{}{id}:{offset}\r\n", PositionMark::PREFIX).into()
+}
+
+/// Returns the line which says that the data has changed outside a cluster.
+pub(super) fn none_line() -> Bytes {
+    format!("{}{NONE}\r\n", PositionMark::PREFIX).into()
+}
+
+/// Returns `true` if `mark` is a [`none_line`].
+pub(super) fn is_none(mark: &PositionMark) -> bool {
+    mark.text[..] == *NONE.as_bytes()
 }
 
 /// Returns the position at the end of a file whose last `#POSITION` line is `mark`.

@@ -34,7 +34,7 @@ use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
 use super::commit::{DiskLatency, MAX_INLINE_WRITE_BYTES};
-use super::position::WrittenPosition;
+use super::position::{self, WrittenPosition};
 use super::sync::{Done, Syncer};
 use super::{AofPosition, Rotation, last_line};
 use crate::Persistence;
@@ -117,6 +117,8 @@ pub struct Writer {
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
     position: WrittenPosition,
+    /// True if this server is outside a cluster, and the current file has ended the position that was loaded.
+    has_ended_position: bool,
     /// The number of fsync attempts by workers, as read by the last call to [`Self::workers_are_syncing`].
     seen_visits: u64,
     /// The value of `written.offset` when the writer thread last went to sleep.
@@ -172,6 +174,7 @@ impl Writer {
             retry_state: None,
             stamped_s: 0,
             position: WrittenPosition::default(),
+            has_ended_position: false,
             seen_visits: 0,
             offset_at_last_sleep: place.offset,
             ending: None,
@@ -353,10 +356,10 @@ impl Writer {
     }
 
     /// Returns the `#POSITION` line to put after `commands`, which end at log offset `end`. Returns `None` if no line
-    /// is needed, which is always the case outside a cluster.
+    /// is needed.
     fn position_line(&mut self, commands: &[Bytes], end: u64) -> Result<Option<Bytes>, WriteFailure> {
         if self.persistence.engine.routing.get().is_none() {
-            return Ok(None);
+            return Ok(self.end_position());
         }
         let id = self.persistence.history.lock().id_at(end);
         let line = self.position.line_after(commands, id, end);
@@ -365,6 +368,13 @@ impl Writer {
             self.reader.read_changes(end, 0)?;
         }
         Ok(line)
+    }
+
+    /// Returns the line that ends a loaded position, once for each file of a server outside a cluster.
+    fn end_position(&mut self) -> Option<Bytes> {
+        let is_first = !std::mem::replace(&mut self.has_ended_position, true);
+        let is_due = is_first && self.persistence.loading.at_start.lock().must_end_position;
+        is_due.then(position::none_line)
     }
 
     fn select(&mut self, db: Option<u32>) -> Result<(), WriteFailure> {
@@ -385,6 +395,10 @@ impl Writer {
         };
         self.begin(file, self.written.offset);
         self.select(rotation.selected)?;
+        // A rewrite removes the earlier files, and this one may get no commands.
+        if let Some(line) = self.end_position() {
+            self.write(&[line], false)?;
+        }
         Ok(number)
     }
 
@@ -397,7 +411,7 @@ impl Writer {
     fn begin(&mut self, file: Box<dyn WriteFile>, offset: u64) {
         self.file = Some(Increment::new(file));
         self.stamped_s = 0;
-        self.position = WrittenPosition::default();
+        (self.position, self.has_ended_position) = (WrittenPosition::default(), false);
         self.written = AofPosition { offset, len: 0 };
         self.safe = self.written;
         self.is_unsynced = false;
@@ -455,7 +469,7 @@ impl Writer {
             chunk = self.reader.read_changes(from, at.saturating_sub(from) as usize)?;
         }
         self.stamped_s = 0;
-        self.position = WrittenPosition::default();
+        (self.position, self.has_ended_position) = (WrittenPosition::default(), false);
         let position = self.position_line(&chunk.pieces, chunk.end)?;
         let select = selected.map(select_command);
         let before = select.into_iter().chain(self.stamp());
