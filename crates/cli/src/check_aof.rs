@@ -32,6 +32,9 @@ const READ_BUFFER_BYTES: usize = 256 << 10;
 pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -> Result<bool, String> {
     let fs = file_system(options.key_file.as_deref())?;
     let path = resolve_file(&options.file)?;
+    // Lock before the scan, because a server that runs in between would make the findings outdated.
+    let may_truncate = options.fix || options.truncate_to_timestamp.is_some();
+    let _held = may_truncate.then(|| lock_directory(&path)).transpose()?;
     let mut check = Check {
         fs: &fs,
         options,
@@ -194,7 +197,6 @@ impl Check<'_> {
             say!(self, "Aborting...");
             return Ok(false);
         }
-        let _held = lock_directory(path)?;
         self.fs.truncate(path, valid_up_to).map_err(at(path))?;
         say!(self, "Successfully truncated AOF {name}");
         Ok(true)
@@ -313,7 +315,6 @@ impl Check<'_> {
             say!(self, "AOF {name} has nothing before timestamp {to}, aborting...");
             return Ok(false);
         }
-        let _held = lock_directory(path)?;
         // Start with the newest file, so that an interruption leaves no gap.
         for file in later.iter().rev() {
             self.fs.truncate(file, 0).map_err(at(file))?;

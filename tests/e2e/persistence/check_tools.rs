@@ -577,6 +577,10 @@ fn files_of_a_running_server_are_not_truncated() -> Result<()> {
         "{}",
         output_text(&refused)
     );
+    assert!(
+        !output_text(&refused).contains("AOF analyzed"),
+        "the lock comes before the scan"
+    );
     assert_eq!(fs::metadata(&file)?.len(), 10);
     let dir = tempfile::tempdir()?;
     let copy = dir.path().join("damaged.aof");
