@@ -68,7 +68,14 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
         cluster.routing.has_joined.store(true, Ordering::Release);
     }
     if let Some(position) = *in_memory {
-        return (DataSource::Memory, position);
+        // The keys of another group prove as little as a snapshot. A recovery may leave such a node in the in-sync set.
+        let is_foreign = !view.is_primary() && cluster.obsolete.exist.load(Ordering::Acquire);
+        let source = if is_foreign {
+            DataSource::Snapshot
+        } else {
+            DataSource::Memory
+        };
+        return (source, position);
     }
     // Report the position from the files, because the log gets a new replication ID at startup.
     let files = *cluster.persistence.loading.at_start.lock();

@@ -782,8 +782,24 @@ fn a_primary_saves_its_keys_when_a_recovery_makes_it_a_replica_again() -> Result
     nodes[TARGET].ok("CLUSTER REPLICATE NO ONE")?;
     nodes.wait_until_empty(TARGET)?;
     move_key(&nodes, SOURCE, TARGET)?;
+    // The recovered state has the target in the in-sync set. Its higher offset must not win the election.
+    set(&nodes, "k", &"x".repeat(10_000))?;
+    set(&nodes, "other", "v")?;
+    set(&nodes, "another", "v")?;
     recover_with_older_state(&mut nodes, Some(TARGET))?;
-    wait_until_set_aside(&nodes, TARGET, 1)
+    wait_until("one node has synced from the other", || {
+        let is_up = |node: usize| {
+            anyhow::Ok(
+                nodes[node]
+                    .text(&["INFO", "replication"])?
+                    .contains("master_link_status:up"),
+            )
+        };
+        Ok(is_up(SOURCE)? || is_up(TARGET)?)
+    })?;
+    assert_eq!(nodes[SOURCE].call(&["DBSIZE"])?, Reply::Integer(2));
+    assert_eq!(saved_keys(&nodes, TARGET)?, Reply::Integer(1));
+    Ok(())
 }
 
 #[test]

@@ -20,6 +20,7 @@ use holdfast_cluster_state::{NodeGroupId, NodeId, RaftId};
 
 use super::ConsensusEvent;
 use super::identity::{AcceptedProcess, is_on_record};
+use super::recovery::ERA_INDEX_BITS;
 use super::serving::Loss;
 use super::timing::Timing;
 use crate::{codec, proto};
@@ -383,6 +384,14 @@ impl Leadership {
             // Another replica is preferred to one that was just given up, until that one asks to be promoted.
             Some(evidence) if is_current(evidence) && evidence.backs_off && !evidence.misses_primary => {
                 Presence::Unknown
+            }
+            // A replica that lacks the recovered state may describe the data of another group, so it counts as loading.
+            Some(evidence)
+                if is_current(evidence)
+                    && (evidence.applied >> ERA_INDEX_BITS) < state.era
+                    && !state.is_primary(id) =>
+            {
+                Presence::Present(DataPlaneReport::default())
             }
             Some(evidence) if is_current(evidence) => Presence::Present(DataPlaneReport {
                 priority: if evidence.is_stalled {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_cluster_state::NodeId;
+use holdfast_cluster_state::election::DataPlaneReport;
 use holdfast_cluster_state::state::{
     Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected,
 };
@@ -254,6 +255,13 @@ impl ConsensusEngine {
                 if state.era > self.state.era && !self.state.nodes.is_empty() && !self.state.is_forming_fork()
                 {
                     self.out.events.push(ConsensusEvent::Recovered);
+                }
+                // A recovery may put this node back into an earlier group. Its last report describes other data.
+                let group_in = |state: &ClusterState| Some(state.node_group_of(self.meta.node)?.id);
+                if state.era > self.state.era
+                    && group_in(&self.state).is_some_and(|own| group_in(&state) != Some(own))
+                {
+                    self.report = DataPlaneReport::default();
                 }
                 self.members = members_of(&state);
                 self.serving.restored(&state, losses);

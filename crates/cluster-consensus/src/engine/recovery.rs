@@ -39,7 +39,7 @@ use crate::proto::{self, envelope::Payload};
 /// An era's first term is its number shifted left by this many bits.
 const ERA_TERM_BITS: u32 = 20;
 /// An era's first log index is its number shifted left by this many bits.
-const ERA_INDEX_BITS: u32 = 32;
+pub(super) const ERA_INDEX_BITS: u32 = 32;
 /// Upper bound for eras, which keeps the indexes within the range that `wire` accepts.
 const MAX_ERA: u64 = 1 << 27;
 /// A recovery raises the era by a random step up to this size. If both sides of a partition recover, their eras then
