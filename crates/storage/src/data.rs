@@ -139,6 +139,12 @@ impl<'a, 'k> Data<'a, 'k> {
         self.locked.switch_stripe(stripe);
     }
 
+    /// Returns `true` if MIGRATE is moving the key to another server.
+    pub fn is_in_transit(&self, key: &[u8]) -> bool {
+        let stripe = self.keyspace().stripe_of(self.hash(key).slot);
+        self.locked.stripe_ref(stripe).in_transit(self.db, key)
+    }
+
     #[inline(always)]
     fn hash(&self, key: &[u8]) -> KeyHash {
         self.hashes.hash(self.keyspace(), key)

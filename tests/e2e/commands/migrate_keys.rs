@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::relay::Relay;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -498,5 +499,21 @@ fn migrate_to_self_keeps_the_keys() -> Result<()> {
     // MIGRATE to the same server succeeds if it targets another database.
     assert_eq!(client.command(&format!("{to} 1 5000"))?, Reply::ok());
     assert_eq!(text(&mut client, "EXISTS k")?, ":0");
+    Ok(())
+}
+
+#[test]
+fn migrate_to_self_through_a_proxy_keeps_the_keys() -> Result<()> {
+    let (server, proxy) = (Server::subject()?, Relay::start()?);
+    proxy.set_target(server.address());
+    let mut client = server.connect()?;
+    client.command("SET k 1")?;
+    let port = proxy.address().port();
+    let reply = text(
+        &mut client,
+        &format!("MIGRATE 127.0.0.1 {port} k 0 60000 REPLACE"),
+    )?;
+    assert_eq!(text(&mut client, "GET k")?, "\"1\"");
+    assert!(reply.contains("moving this key away"), "{reply}");
     Ok(())
 }

@@ -113,6 +113,12 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     if !options.replace && ctx.data.get_for_write(key).is_some() {
         return Err(CmdError::msg("BUSYKEY Target key name already exists."));
     }
+    // MIGRATE cannot recognize every address of its own server. It would take this key for its copy, and delete it.
+    if !ctx.is_replaying() && ctx.data.is_in_transit(key) {
+        return Err(CmdError::msg(
+            "ERR MIGRATE is moving this key away from this server",
+        ));
+    }
     let ttl = args.int(2)?;
     if ttl < 0 {
         return Err(CmdError::msg("ERR Invalid TTL value, must be >= 0"));
