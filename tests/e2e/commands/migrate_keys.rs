@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use holdfast_tests::ask;
@@ -135,6 +136,13 @@ impl FakeTarget {
     fn answer(&mut self, line: &str) -> Result<()> {
         let stream = self.stream.as_mut().context("accepted")?;
         Ok(stream.get_mut().write_all(format!("{line}\r\n").as_bytes())?)
+    }
+
+    /// Checks the start of the next command, and answers it.
+    fn expect(&mut self, start: &str, answer: &str) -> Result<()> {
+        let command = self.command().with_context(|| format!("no {start}"))?.join(" ");
+        assert!(command.starts_with(start), "{command} instead of {start}");
+        self.answer(answer)
     }
 
     fn greet(&mut self) -> Result<()> {
@@ -515,5 +523,50 @@ fn migrate_to_self_through_a_proxy_keeps_the_keys() -> Result<()> {
     )?;
     assert_eq!(text(&mut client, "GET k")?, "\"1\"");
     assert!(reply.contains("moving this key away"), "{reply}");
+    Ok(())
+}
+
+/// Sends MIGRATE with `arguments` after the timeout, and accepts its connection.
+fn begin_migrate(mover: &mut Client, arguments: &str) -> Result<FakeTarget> {
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
+    let mut words = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "600000"];
+    words.extend(arguments.split(' '));
+    mover.send(&words)?;
+    assert_eq!(fake_target.command()?, ["SELECT", "0"]);
+    let stream = fake_target.stream.as_ref().context("accepted")?;
+    stream.get_ref().set_read_timeout(Some(Duration::from_secs(20)))?;
+    Ok(fake_target)
+}
+
+#[test]
+fn protected_key_that_the_target_evicts_stays() -> Result<()> {
+    let server = Server::subject()?;
+    let mut client = server.connect()?;
+    client.command("SET k 1")?;
+    client.command("BLESS SET k NO-EVICT")?;
+    let mut fake_target = begin_migrate(&mut client, "KEYS k")?;
+    fake_target.answer("+OK")?;
+    fake_target.expect("RESTORE k", "+OK")?;
+    fake_target.expect("BLESS SET k", "-ERR no such key")?;
+    drop(fake_target);
+    let reply = client.receive()?.lines().join(" ");
+    assert_eq!(text(&mut client, "GET k")?, "\"1\"");
+    assert!(reply.contains("evicted"), "{reply}");
+    Ok(())
+}
+
+#[test]
+fn key_is_protected_before_the_next_one_is_sent() -> Result<()> {
+    let server = Server::subject()?;
+    let mut client = server.connect()?;
+    client.command("MSET a 1 b 2")?;
+    client.command("BLESS SET a NO-EVICT")?;
+    let mut fake_target = begin_migrate(&mut client, "KEYS a b")?;
+    fake_target.answer("+OK")?;
+    fake_target.expect("RESTORE a", "+OK")?;
+    fake_target.expect("BLESS SET a", ":1")?;
+    fake_target.expect("RESTORE b", "+OK")?;
+    assert_eq!(client.receive()?, Reply::ok());
     Ok(())
 }

@@ -388,11 +388,14 @@ struct Sent {
 
 async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool, replicas: usize) -> Sent {
     let (mut arrived, mut refused) = (Vec::new(), None);
-    let ended = target.deliver(dumps, replace, |i, answer| match answer {
-        Ok(()) => arrived.push(i),
-        Err(text) => refused = refused.take().or(Some(dumps[i].refusal(text))),
-    });
-    let ended = ended.await;
+    let (mut next, mut ended) = (0, Ok(()));
+    while next < dumps.len() && ended.is_ok() {
+        let batch = target.deliver_batch(&dumps[next..], replace, |i, answer| match answer {
+            Ok(()) => arrived.push(next + i),
+            Err(error) => refused = refused.take().or(Some(error)),
+        });
+        ended = batch.await.map(|count| next += count);
+    }
     if replicas > 0 && !arrived.is_empty() {
         let confirmed = match &ended {
             Ok(()) => target.confirm(replicas).await,
@@ -401,7 +404,7 @@ async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool, re
         if let Err(error) = confirmed {
             // The keys stay here. Their copies must go, or a key that is deleted here later would come back.
             let copies: Vec<_> = arrived.drain(..).map(|i| dumps[i].deletion()).collect();
-            if ended.is_ok() && target.deliver(&copies, replace, |_, _| {}).await.is_err() {
+            if ended.is_ok() && Box::pin(send(target, &copies, replace, 0)).await.ended.is_err() {
                 tracing::warn!("A failed MIGRATE may have left copies on its target. Repeat it with REPLACE");
             }
             refused = refused.or(Some(error));

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_base_net::client::{ClientError, ClientLimits, ConnectOptions, RespClient};
 use holdfast_rdb::RdbFormat;
@@ -13,6 +13,8 @@ use rustls::ClientConfig;
 
 /// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;
+/// How much earlier a key may expire on the target than by this server's measurement, in ms. Servers cache the time.
+const CLOCK_TOLERANCE_MS: i64 = 100;
 
 /// A serialized key to restore on the target, or a key to delete there.
 #[derive(Debug)]
@@ -42,7 +44,7 @@ impl DumpedKey {
 
     /// Converts the target's error reply to a `TargetError`. If the reply suggests that the target cannot read the
     /// payload's RDB format, the name of that format is added to the message.
-    pub fn refusal(&self, reply: String) -> TargetError {
+    fn refusal(&self, reply: String) -> TargetError {
         let is_unreadable = reply.contains("payload version") || reply.contains("Bad data format");
         if is_unreadable && !self.format.is_portable() {
             return TargetError::Refused(format!("{reply} (the payload uses {})", self.format));
@@ -98,6 +100,12 @@ pub enum TargetError {
     /// The target replied with an error.
     #[error("ERR Target instance replied with error: {0}")]
     Refused(String),
+    /// A protected key was gone when its BLESS arrived.
+    #[error(
+        "OOM A protected key stays here, because the target evicted it on arrival. Raise the target's maxmemory, and \
+         try again"
+    )]
+    Evicted,
     /// Too few of the target's replicas have confirmed the keys.
     #[error(
         "NOREPLICAS The keys stay here, because too few replicas of the target have received them. Repair those \
@@ -183,52 +191,44 @@ impl MigrateTarget {
         self.is_old
     }
 
-    /// Sends the keys, and calls `each` with the target's reply for every key. If this function fails, the
-    /// remaining keys may or may not have reached the target.
-    pub async fn deliver(
+    /// Sends a batch from the start of `dumps`, and calls `each` with the target's reply for every key in it. Returns the
+    /// number of those keys. If this function fails, the keys without a reply may or may not have reached the target.
+    pub async fn deliver_batch(
         &mut self,
         dumps: &[DumpedKey],
         replace: bool,
-        mut each: impl FnMut(usize, Result<(), String>),
-    ) -> Result<(), TargetError> {
+        mut each: impl FnMut(usize, Result<(), TargetError>),
+    ) -> Result<usize, TargetError> {
         // Send in batches of this many bytes, so that neither side has to buffer everything.
         const BATCH_BYTES: usize = 1 << 20;
         self.busy = true;
-        let mut answered = 0;
-        while answered < dumps.len() {
-            let mut sent = answered;
-            while sent < dumps.len() && self.client.queued_bytes() < BATCH_BYTES {
-                self.queue(&dumps[sent], replace);
-                sent += 1;
+        let (began, mut count) = (Instant::now(), 0);
+        for dump in dumps {
+            self.queue(dump, replace);
+            count += 1;
+            // BLESS must wait for the reply to RESTORE, because it must not change a key that the target already had. It must
+            // also precede the next RESTORE, which could evict the key.
+            if dump.protection.is_some() || self.client.queued_bytes() >= BATCH_BYTES {
+                break;
             }
-            self.flush().await?;
-            let mut blessed = Vec::new();
-            for (i, dump) in dumps.iter().enumerate().take(sent).skip(answered) {
-                if self.asking && dump.payload.is_none() {
-                    // Skip the reply to ASKING. Only the reply to DEL matters.
-                    let _asked = self.reply().await?;
+        }
+        self.flush().await?;
+        for (i, dump) in dumps[..count].iter().enumerate() {
+            if self.asking && dump.payload.is_none() {
+                // Skip the reply to ASKING. Only the reply to DEL matters.
+                let _asked = self.reply().await?;
+            }
+            let reply = self.reply().await?;
+            let answer = match (reply, dump.protection) {
+                (Ok(()), Some(is_protected)) if dump.payload.is_some() => {
+                    self.bless(dump, is_protected, began).await?
                 }
-                match (self.reply().await?, dump.protection) {
-                    (Ok(()), Some(is_protected)) if dump.payload.is_some() => blessed.push((i, is_protected)),
-                    (reply, _) => each(i, reply),
-                }
-            }
-            // BLESS waits for the reply to RESTORE, because it must not change a key that the target already had.
-            for &(i, is_protected) in &blessed {
-                if self.asking {
-                    self.client.queue(&[b"ASKING"]);
-                }
-                let action: &[u8] = if is_protected { b"SET" } else { b"CLEAR" };
-                self.client.queue(&[b"BLESS", action, &dumps[i].key, b"NO-EVICT"]);
-            }
-            self.flush().await?;
-            for (i, _) in blessed {
-                each(i, self.bless_reply().await?);
-            }
-            answered = sent;
+                (reply, _) => reply.map_err(|text| dump.refusal(text)),
+            };
+            each(i, answer);
         }
         self.busy = false;
-        Ok(())
+        Ok(count)
     }
 
     /// Waits until `replicas` of the target's replicas have the keys that were delivered.
@@ -272,14 +272,33 @@ impl MigrateTarget {
         self.client.queue(if replace { &words[..] } else { &words[..4] });
     }
 
-    /// Reads the reply to BLESS. It is no error if the target lacks that command, or if the key has expired there.
-    async fn bless_reply(&mut self) -> Result<Result<(), String>, TargetError> {
+    /// Sets the protection of a key that was sent at `sent_at`. It is no error if the target lacks BLESS, or if the key has
+    /// expired there.
+    async fn bless(
+        &mut self,
+        dump: &DumpedKey,
+        is_protected: bool,
+        sent_at: Instant,
+    ) -> Result<Result<(), TargetError>, TargetError> {
+        if self.asking {
+            self.client.queue(&[b"ASKING"]);
+        }
+        let action: &[u8] = if is_protected { b"SET" } else { b"CLEAR" };
+        self.client.queue(&[b"BLESS", action, &dump.key, b"NO-EVICT"]);
+        self.flush().await?;
         if self.asking {
             let _asked = self.reply().await?;
         }
-        Ok(match self.reply().await? {
-            Err(error) if error.starts_with("ERR unknown command") || error == "ERR no such key" => Ok(()),
-            reply => reply,
+        let reply = self.reply().await?;
+        let has_expired =
+            (1..=sent_at.elapsed().as_millis() as i64 + CLOCK_TOLERANCE_MS).contains(&dump.ttl_ms);
+        Ok(match reply {
+            Err(error) if error == "ERR no such key" => match is_protected && !has_expired {
+                true => Err(TargetError::Evicted),
+                false => Ok(()),
+            },
+            Err(error) if error.starts_with("ERR unknown command") => Ok(()),
+            reply => reply.map_err(TargetError::Refused),
         })
     }
 
