@@ -570,3 +570,48 @@ fn key_is_protected_before_the_next_one_is_sent() -> Result<()> {
     assert_eq!(client.receive()?, Reply::ok());
     Ok(())
 }
+
+#[test]
+fn earlier_copy_is_deleted_if_a_changed_key_is_refused() -> Result<()> {
+    let (nodes, _) = cluster_with_migrating_key()?;
+    let (mut mover, mut other) = (nodes[0].connect()?, nodes[0].connect()?);
+    let mut fake_target = begin_migrate(&mut mover, "KEYS lock")?;
+    other.command("SET lock new")?;
+    fake_target.answer("+OK")?;
+    fake_target.expect("RESTORE-ASKING lock", "+OK")?;
+    fake_target.expect("RESTORE-ASKING lock", "-OOM no room")?;
+    fake_target.expect("ASKING", "+OK")?;
+    // No client is redirected to the copy while it exists.
+    assert_eq!(text(&mut other, "DEL lock")?, ":1");
+    assert_eq!(text(&mut other, "GET lock")?, "(nil)");
+    fake_target.expect("DEL lock", ":1")?;
+    assert!(mover.receive()?.lines().join(" ").contains("OOM"));
+    assert!(text(&mut other, "GET lock")?.contains("ASK"));
+    Ok(())
+}
+
+#[test]
+fn copy_is_deleted_if_its_protection_is_refused() -> Result<()> {
+    let server = Server::subject()?;
+    let mut client = server.connect()?;
+    client.command("SET k 1")?;
+    client.command("BLESS SET k NO-EVICT")?;
+    for is_in_transaction in [false, true] {
+        let mut fake_target = FakeTarget::new()?;
+        let line = format!("MIGRATE 127.0.0.1 {} k 0 60000\r\n", fake_target.port()?);
+        if is_in_transaction {
+            client.command("MULTI")?;
+            client.command(line.trim())?;
+            client.send(&["EXEC"])?;
+        } else {
+            client.send_raw(line.as_bytes())?;
+        }
+        fake_target.greet()?;
+        fake_target.expect("RESTORE k", "+OK")?;
+        fake_target.expect("BLESS SET k", "-NOPERM not allowed")?;
+        fake_target.expect("DEL k", ":1")?;
+        assert!(client.receive()?.lines().join(" ").contains("NOPERM"));
+        assert_eq!(text(&mut client, "GET k")?, "\"1\"");
+    }
+    Ok(())
+}

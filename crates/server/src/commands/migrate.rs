@@ -45,7 +45,7 @@ use holdfast_storage::keyspace::{Keyspace, Locked, StripeSet};
 use holdfast_storage::slot::key_slot;
 use rustls::ClientConfig;
 
-use self::target::{Address, DumpedKey, MigrateTarget, TargetError};
+use self::target::{Address, Copies, DumpedKey, MigrateTarget, TargetError};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use crate::server::Server;
@@ -383,37 +383,57 @@ struct Sent {
     /// The first error reply.
     refused: Option<TargetError>,
     /// `Ok` if the target replied for every key.
-    ended: Result<(), TargetError>,
+    ended: Result<(), MigrateError>,
 }
 
-async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool, replicas: usize) -> Sent {
-    let (mut arrived, mut refused) = (Vec::new(), None);
-    let (mut next, mut ended) = (0, Ok(()));
-    while next < dumps.len() && ended.is_ok() {
-        let batch = target.deliver_batch(&dumps[next..], replace, |i, answer| match answer {
-            Ok(()) => arrived.push(next + i),
-            Err(error) => refused = refused.take().or(Some(error)),
-        });
-        ended = batch.await.map(|count| next += count);
-    }
-    if replicas > 0 && !arrived.is_empty() {
-        let confirmed = match &ended {
-            Ok(()) => target.confirm(replicas).await,
-            Err(error) => Err(error.clone()),
-        };
-        if let Err(error) = confirmed {
-            // The keys stay here. Their copies must go, or a key that is deleted here later would come back.
-            let copies: Vec<_> = arrived.drain(..).map(|i| dumps[i].deletion()).collect();
-            if ended.is_ok() && Box::pin(send(target, &copies, replace, 0)).await.ended.is_err() {
-                tracing::warn!("A failed MIGRATE may have left copies on its target. Repeat it with REPLACE");
+/// Sends the keys of one MIGRATE command.
+struct Sender<'a> {
+    target: &'a mut MigrateTarget,
+    copies: &'a mut Copies,
+}
+
+impl Sender<'_> {
+    async fn send(&mut self, dumps: &[DumpedKey], replace: bool, replicas: usize) -> Sent {
+        let (mut arrived, mut refused) = (Vec::new(), None);
+        let deliver = async {
+            let mut next = 0;
+            while next < dumps.len() {
+                let note = |i, answer| match answer {
+                    Ok(()) => arrived.push(next + i),
+                    Err(error) => refused = refused.take().or(Some(error)),
+                };
+                let batch = self
+                    .target
+                    .deliver_batch(&dumps[next..], replace, self.copies, note);
+                next += batch.await?;
             }
-            refused = refused.or(Some(error));
+            Ok(())
+        };
+        let ended: Result<(), MigrateError> = deliver.await;
+        if replicas > 0 && !arrived.is_empty() {
+            if ended.is_err() {
+                arrived.clear();
+            } else if let Err(error) = self.target.confirm(replicas).await {
+                arrived.clear();
+                refused = refused.or(Some(error));
+            }
+        }
+        Sent {
+            arrived,
+            refused,
+            ended,
         }
     }
-    Sent {
-        arrived,
-        refused,
-        ended,
+
+    /// Deletes the copies of the keys that stay here, because a key that is deleted here later would otherwise come back.
+    async fn delete_copies(&mut self) {
+        let deletions: Vec<_> = self.copies.iter().map(|key| DumpedKey::deletion(key)).collect();
+        if !self.target.is_broken() {
+            self.send(&deletions, false, 0).await;
+        }
+        if !self.copies.is_empty() {
+            tracing::warn!("A failed MIGRATE may have left copies on its target. Repeat it with REPLACE");
+        }
     }
 }
 
@@ -432,7 +452,11 @@ fn migrate_blocking(plan: MigrateRequest, locked: &mut Locked<'_>, w: &mut Worke
     let keys: Vec<_> = sent.arrived.iter().map(|&i| removable[i]).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
     // If the keys return, their copies must go. A key that is deleted here later would otherwise come back.
-    let copies: Vec<_> = sent.arrived.iter().map(|&i| dumps[i].deletion()).collect();
+    let copies: Vec<_> = sent
+        .arrived
+        .iter()
+        .map(|&i| DumpedKey::deletion(&dumps[i].key))
+        .collect();
     execute::undo::on_undo(w, move |_| {
         if !copies.is_empty()
             && !send_blocking(&plan, &copies, 0).is_ok_and(|sent| sent.arrived.len() == copies.len())
@@ -440,7 +464,7 @@ fn migrate_blocking(plan: MigrateRequest, locked: &mut Locked<'_>, w: &mut Worke
             tracing::warn!("An undone MIGRATE may have left copies on its target. Repeat it with REPLACE");
         }
     });
-    match sent.refused.or(sent.ended.err()) {
+    match sent.refused.map(MigrateError::from).or(sent.ended.err()) {
         None => {
             w.reply.ok();
             Ok(Flow::Continue)
@@ -458,11 +482,24 @@ fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey], replicas: usize) ->
             let runtime = holdfast_base_threads::runtime().enable_all().build()?;
             Ok(runtime.block_on(async {
                 match MigrateTarget::open(&plan.address).await {
-                    Ok(mut target) => send(&mut target, dumps, plan.replace, replicas).await,
+                    Ok(mut target) => {
+                        let mut sender = Sender {
+                            target: &mut target,
+                            copies: &mut Copies::new(),
+                        };
+                        let sent = sender.send(dumps, plan.replace, replicas).await;
+                        if !plan.copy {
+                            for &i in &sent.arrived {
+                                sender.copies.remove(&dumps[i].key);
+                            }
+                            sender.delete_copies().await;
+                        }
+                        sent
+                    }
                     Err(error) => Sent {
                         arrived: Vec::new(),
                         refused: None,
-                        ended: Err(error),
+                        ended: Err(error.into()),
                     },
                 }
             }))
@@ -478,8 +515,13 @@ fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey], replicas: usize) ->
 struct BackgroundMigrate {
     server: Arc<Server>,
     plan: MigrateRequest,
-    /// Serialized keys that the target has not confirmed yet. Unless COPY was given, they are marked as being migrated.
+    /// Serialized keys that the target has not confirmed yet.
     dumps: Vec<DumpedKey>,
+    /// The keys of which the target has a copy that must go unless the key moves.
+    copies: Copies,
+    /// The keys that this command has marked as being migrated. A key keeps its mark while the target has a copy, so that
+    /// no client is redirected to that copy.
+    marked: BTreeSet<Box<[u8]>>,
     /// Number of rounds of sending that have ended.
     rounds: usize,
     /// Pauses the writes to the keys' slot, at most until the deadline.
@@ -492,6 +534,8 @@ impl BackgroundMigrate {
             server: Arc::clone(&server),
             plan,
             dumps: Vec::new(),
+            copies: Copies::new(),
+            marked: BTreeSet::new(),
             rounds: 0,
             pause: None,
         };
@@ -511,6 +555,7 @@ impl BackgroundMigrate {
         for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
             let stripe = stripe_of(&self.server.engine.keyspace, &dump.key);
             locked.stripe(stripe).begin_transfer(self.plan.from_db, &dump.key);
+            self.marked.insert(dump.key.clone());
         }
         if self.rounds == UNPAUSED_ROUNDS && !self.dumps.is_empty() {
             self.pause = self.pause_writes();
@@ -532,7 +577,11 @@ impl BackgroundMigrate {
 
     /// Sends the serialized keys. Writes resume meanwhile if their pause reaches its deadline.
     async fn send_round(&mut self, target: &mut MigrateTarget, replace: bool, replicas: usize) -> Sent {
-        let mut sending = pin!(send(target, &self.dumps, replace, replicas));
+        let mut sender = Sender {
+            target,
+            copies: &mut self.copies,
+        };
+        let mut sending = pin!(sender.send(&self.dumps, replace, replicas));
         if let Some((_, deadline)) = self.pause
             && let Ok(sent) = tokio::time::timeout_at(deadline.into(), &mut sending).await
         {
@@ -551,7 +600,16 @@ impl BackgroundMigrate {
         {
             return Err(MigrateError::Here);
         }
-        self.transfer_keys(&mut target).await?;
+        let transferred = self.transfer_keys(&mut target).await;
+        self.pause = None;
+        if !self.plan.copy {
+            let mut sender = Sender {
+                target: &mut target,
+                copies: &mut self.copies,
+            };
+            sender.delete_copies().await;
+        }
+        transferred?;
         // Cache the connection only on success. A refused key may mean that this connection goes to the wrong server,
         // so the next MIGRATE should open a new one.
         kept::keep(&self.plan.address, target);
@@ -564,7 +622,7 @@ impl BackgroundMigrate {
         while self.rounds < MAX_SEND_ROUNDS {
             let began = Instant::now();
             let mut sent = self.send_round(target, replace, replicas).await;
-            let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
+            let is_lost = target.is_broken() && self.copies.is_empty() && sent.refused.is_none();
             if self.rounds == 0
                 && is_lost
                 && target.is_old()
@@ -577,29 +635,21 @@ impl BackgroundMigrate {
             }
             self.rounds += 1;
             self.settle(&sent.arrived)?;
-            refused = refused.or(sent.refused);
+            refused = refused.or(sent.refused.map(MigrateError::from));
             if self.dumps.is_empty() || sent.ended.is_err() {
-                return refused
-                    .or(sent.ended.err())
-                    .map_or(Ok(()), |error| Err(error.into()));
+                return refused.or(sent.ended.err()).map_or(Ok(()), Err);
             }
             // Keys that changed during the transfer are sent again, and need REPLACE to overwrite their earlier copies.
             replace = true;
         }
-        // Give up, because the keys keep changing. They stay on this server, so delete their stale copies on the
-        // target.
-        self.pause = None;
-        self.dumps.iter_mut().for_each(|dump| dump.payload = None);
-        let sent = send(target, &self.dumps, replace, 0).await;
-        let failed = refused.or(sent.refused).or(sent.ended.err());
-        Err(failed.map_or(MigrateError::KeysKeepChanging, Into::into))
+        Err(refused.unwrap_or(MigrateError::KeysKeepChanging))
     }
 
     /// Finishes one round of sending. Each key that the target accepted is deleted from this server, unless the key
     /// changed during the transfer. A changed key is serialized again for the next round. Keys that the target refused
     /// stay on this server.
     fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
-        if self.plan.copy {
+        if self.plan.copy || arrived.is_empty() {
             self.dumps.clear();
             return Ok(());
         }
@@ -617,25 +667,26 @@ impl BackgroundMigrate {
             .engine
             .keyspace
             .lock(&self.plan.stripes(&server.engine.keyspace));
-        let sent = std::mem::take(&mut self.dumps);
-        // A key that has changed or is held must be sent again.
-        let removable: Vec<Option<Removable<'_>>> = sent
-            .iter()
-            .map(|dump| {
-                let stripe = stripe_of(&server.engine.keyspace, &dump.key);
-                match locked.stripe(stripe).end_transfer(db, &dump.key) {
-                    true => None,
-                    false => Removable::check(&server.engine, &locked, &dump.key),
-                }
-            })
-            .collect();
         self.plan.permit(&server.engine)?;
-        let again: Vec<usize> = arrived
-            .iter()
-            .copied()
-            .filter(|&i| removable[i].is_none())
-            .collect();
-        let done: Vec<_> = arrived.iter().filter_map(|&i| removable[i]).collect();
+        let sent = std::mem::take(&mut self.dumps);
+        let (mut done, mut again) = (Vec::new(), Vec::new());
+        for &i in arrived {
+            let key = &sent[i].key;
+            let stripe = stripe_of(&server.engine.keyspace, key);
+            let has_changed = locked.stripe(stripe).end_transfer(db, key);
+            // A key that has changed or is held must be sent again.
+            match Removable::check(&server.engine, &locked, key).filter(|_| !has_changed) {
+                Some(removable) => {
+                    done.push(removable);
+                    self.copies.remove(key);
+                    self.marked.remove(key);
+                }
+                None => {
+                    locked.stripe(stripe).begin_transfer(db, key);
+                    again.push(i);
+                }
+            }
+        }
         execute::delete_keys(w, db, &done, &mut locked);
         let keys: Vec<Box<[u8]>> = again.iter().map(|&i| sent[i].key.clone()).collect();
         let resent = pack(&self.plan, &keys, &mut locked, w).map(|mut dumps| {
@@ -654,10 +705,10 @@ impl BackgroundMigrate {
 impl Drop for BackgroundMigrate {
     /// Marks the keys as no longer being migrated, whether or not MIGRATE succeeded.
     fn drop(&mut self) {
-        for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
-            let stripe = stripe_of(&self.server.engine.keyspace, &dump.key);
+        for key in &self.marked {
+            let stripe = stripe_of(&self.server.engine.keyspace, key);
             let mut locked = self.server.engine.keyspace.lock_one(stripe);
-            locked.stripe(stripe).end_transfer(self.plan.from_db, &dump.key);
+            locked.stripe(stripe).end_transfer(self.plan.from_db, key);
         }
     }
 }

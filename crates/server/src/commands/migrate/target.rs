@@ -2,6 +2,7 @@
 //!
 //! Must not know: the local keyspace.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +16,9 @@ use rustls::ClientConfig;
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// How much earlier a key may expire on the target than by this server's measurement, in ms. Servers cache the time.
 const CLOCK_TOLERANCE_MS: i64 = 100;
+
+/// The keys that the target has restored for one MIGRATE command, and that this server has not given up yet.
+pub type Copies = BTreeSet<Box<[u8]>>;
 
 /// A serialized key to restore on the target, or a key to delete there.
 #[derive(Debug)]
@@ -32,13 +36,14 @@ pub struct DumpedKey {
 }
 
 impl DumpedKey {
-    /// Returns the request to delete this key on the target.
-    pub fn deletion(&self) -> Self {
+    /// Returns the request to delete `key` on the target.
+    pub fn deletion(key: &[u8]) -> Self {
         Self {
-            key: self.key.clone(),
+            key: key.into(),
+            ttl_ms: 0,
             payload: None,
+            format: RdbFormat::default(),
             protection: None,
-            ..*self
         }
     }
 
@@ -191,12 +196,18 @@ impl MigrateTarget {
         self.is_old
     }
 
+    /// Returns `true` if a request has failed with replies outstanding. The connection is then useless.
+    pub fn is_broken(&self) -> bool {
+        self.busy
+    }
+
     /// Sends a batch from the start of `dumps`, and calls `each` with the target's reply for every key in it. Returns the
     /// number of those keys. If this function fails, the keys without a reply may or may not have reached the target.
     pub async fn deliver_batch(
         &mut self,
         dumps: &[DumpedKey],
         replace: bool,
+        copies: &mut Copies,
         mut each: impl FnMut(usize, Result<(), TargetError>),
     ) -> Result<usize, TargetError> {
         // Send in batches of this many bytes, so that neither side has to buffer everything.
@@ -219,6 +230,11 @@ impl MigrateTarget {
                 let _asked = self.reply().await?;
             }
             let reply = self.reply().await?;
+            match (&reply, &dump.payload) {
+                (Ok(()), Some(_)) => _ = copies.insert(dump.key.clone()),
+                (Ok(()), None) => _ = copies.remove(&dump.key),
+                (Err(_), _) => {}
+            }
             let answer = match (reply, dump.protection) {
                 (Ok(()), Some(is_protected)) if dump.payload.is_some() => {
                     self.bless(dump, is_protected, began).await?
