@@ -39,9 +39,10 @@ pub enum StopCause {
     /// This primary's append-only file is from before a full sync, or lacks the local writes of this former replica. A
     /// restart would lose new writes, or replay them on other data.
     OutdatedAof,
-    /// These slots, or some of their keys, are getting another owner. Writes to other slots continue, except for
-    /// transactions with a script.
+    /// These slots are getting another owner. Writes to other slots continue, except for transactions with a script.
     Handoff(SlotSet),
+    /// MIGRATE is moving a key of this slot. Commands wait as for a handoff, but a running MIGRATE continues.
+    KeyTransfer(u16),
 }
 
 /// The bits of [`WriteStops::summary`].
@@ -217,8 +218,19 @@ impl WriteStops {
 
     /// Returns `true` if a write to `slot` must wait, because the next owner or the last file would miss it.
     pub fn would_lose(&self, slot: u16) -> bool {
-        let has_slot =
-            |stop: &PausedStop| matches!(&stop.cause, StopCause::Handoff(slots) if slots.contains(slot));
+        self.stops_slot(slot, true)
+    }
+
+    /// Like [`Self::would_lose`], but ignores the pauses of MIGRATE commands, which must not wait for each other.
+    pub fn stops_key_transfers(&self, slot: u16) -> bool {
+        self.stops_slot(slot, false)
+    }
+
+    fn stops_slot(&self, slot: u16, counts_key_transfers: bool) -> bool {
+        let has_slot = |stop: &PausedStop| {
+            matches!(&stop.cause, StopCause::Handoff(slots) if slots.contains(slot))
+                || (counts_key_transfers && stop.cause == StopCause::KeyTransfer(slot))
+        };
         self.is_log_closed() || (self.has_handoff() && self.paused.read().iter().any(has_slot))
     }
 
@@ -262,7 +274,7 @@ impl PausedStop {
             StopCause::Shutdown => SHUTDOWN,
             StopCause::Backup => BACKUP,
             StopCause::OutdatedAof => OUTDATED_AOF,
-            StopCause::Handoff(_) => HANDOFF,
+            StopCause::Handoff(_) | StopCause::KeyTransfer(_) => HANDOFF,
         };
         cause | if self.has_closed_log { LOG_CLOSED } else { 0 }
     }
@@ -272,6 +284,7 @@ impl StopCause {
     fn slots(&self) -> SlotSet {
         match self {
             Self::Handoff(slots) => slots.clone(),
+            Self::KeyTransfer(slot) => SlotSet::from_iter([*slot]),
             Self::Failover | Self::ClusterFailover | Self::Shutdown | Self::Backup | Self::OutdatedAof => {
                 SlotSet::all()
             }

@@ -13,6 +13,9 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
+/// How long a test watches for something that must not happen.
+const QUIET: Duration = Duration::from_millis(500);
+
 fn text(client: &mut Client, line: &str) -> Result<String> {
     Ok(ask::text(client, line)?.replace("   ", " "))
 }
@@ -143,6 +146,16 @@ impl FakeTarget {
         let command = self.command().with_context(|| format!("no {start}"))?.join(" ");
         assert!(command.starts_with(start), "{command} instead of {start}");
         self.answer(answer)
+    }
+
+    /// Returns `true` if no command arrives for [`QUIET`].
+    fn is_silent(&mut self) -> Result<bool> {
+        let stream = self.stream.as_mut().context("accepted")?;
+        let timeout = stream.get_ref().read_timeout()?;
+        stream.get_ref().set_read_timeout(Some(QUIET))?;
+        let is_silent = stream.fill_buf().is_err();
+        stream.get_ref().set_read_timeout(timeout)?;
+        Ok(is_silent)
     }
 
     fn greet(&mut self) -> Result<()> {
@@ -613,5 +626,36 @@ fn copy_is_deleted_if_its_protection_is_refused() -> Result<()> {
         assert!(client.receive()?.lines().join(" ").contains("NOPERM"));
         assert_eq!(text(&mut client, "GET k")?, "\"1\"");
     }
+    Ok(())
+}
+
+#[test]
+fn source_demoted_while_it_connects_sends_nothing() -> Result<()> {
+    let server = Server::subject()?;
+    let (mut mover, mut other) = (server.connect()?, server.connect()?);
+    other.command("SET k 1")?;
+    let mut fake_target = begin_migrate(&mut mover, "KEYS k")?;
+    assert_eq!(other.command("REPLICAOF 127.0.0.1 1")?, Reply::ok());
+    fake_target.answer("+OK")?;
+    assert_eq!(fake_target.command().ok(), None);
+    assert!(mover.receive()?.lines().join(" ").contains("READONLY"));
+    Ok(())
+}
+
+#[test]
+fn source_without_a_lease_sends_nothing_until_it_has_one() -> Result<()> {
+    let mut nodes = Cluster::one_owner(3, &[])?;
+    let (mut mover, mut other) = (nodes[0].connect()?, nodes[0].connect()?);
+    assert_eq!(other.command("SET k 1")?, Reply::ok());
+    let mut fake_target = begin_migrate(&mut mover, "KEYS k")?;
+    (1..3).try_for_each(|node| nodes.stop(node))?;
+    wait_until("the lease has expired", || {
+        Ok(nodes.cluster_info(0, "cluster_state")? == "fail")
+    })?;
+    fake_target.answer("+OK")?;
+    assert!(fake_target.is_silent()?);
+    (1..3).try_for_each(|node| nodes.resume(node))?;
+    fake_target.expect("RESTORE-ASKING k", "+OK")?;
+    assert_eq!(mover.receive()?, Reply::ok());
     Ok(())
 }

@@ -22,7 +22,6 @@ use futures_util::future::OptionFuture;
 use holdfast_base_net::bind;
 use holdfast_cluster::migration::by_key::{self, KeyTransfer};
 use holdfast_cluster::{Cluster, KeyMoves};
-use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::{DropRefusal, Route};
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
@@ -136,6 +135,8 @@ struct MigrateRequest {
     dialect: Dialect,
     keys: Vec<Box<[u8]>>,
     cluster: Option<Arc<Cluster>>,
+    /// The epoch of this node's group when the command began. A failover changes it.
+    epoch: Option<u64>,
 }
 
 impl MigrateRequest {
@@ -194,6 +195,7 @@ impl MigrateRequest {
             compress: limits.rdb_compression,
             dialect: limits.rdb_dialect,
             keys,
+            epoch: cluster.as_deref().and_then(epoch_of),
             cluster,
         })
     }
@@ -225,12 +227,12 @@ impl MigrateRequest {
         stripes
     }
 
-    /// Checks that this server is still responsible for the keys. Their stripes must be locked.
+    /// Checks that this server is still responsible for the keys.
     ///
     /// While the stripes were unlocked, this server may have become a replica or lost the slot. In that case the
     /// migration must stop, because clients may already have modified the keys on the target.
     fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
-        if engine.is_read_only() {
+        if engine.is_read_only() || self.cluster.as_deref().and_then(epoch_of) != self.epoch {
             return Err(MigrateError::Replica);
         }
         let (Some(cluster), Some(key)) = (engine.routing.get(), self.keys.first()) else {
@@ -245,6 +247,50 @@ impl MigrateRequest {
         }
         Ok(())
     }
+
+    /// Like [`Self::permit`], but also fails while another node could have taken over without this one knowing it yet.
+    /// Every change of a key, here or on the target, needs this check right before it.
+    fn permit_change(&self, engine: &Engine) -> Result<(), MigrateError> {
+        // Check the stops first, because one ends only after the role or the view has changed.
+        let is_stopped = |key: &[u8]| engine.write_stops.stops_key_transfers(key_slot(key));
+        let is_in_doubt = self.keys.first().is_some_and(|key| is_stopped(key))
+            || (engine.routing.get()).is_some_and(|cluster| !cluster.plane().is_lease_valid());
+        self.permit(engine)?;
+        if is_in_doubt {
+            Err(MigrateError::InDoubt)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns how long a background MIGRATE waits for [`Self::permit_change`].
+    fn patience(&self, engine: &Engine) -> Duration {
+        self.address.time_limit.max(engine.config.cluster_node_timeout())
+    }
+}
+
+fn epoch_of(cluster: &Cluster) -> Option<u64> {
+    cluster.view().my_node_group().map(|group| group.epoch)
+}
+
+/// Repeats `attempt` while it fails with [`MigrateError::InDoubt`], for at most `patience`.
+async fn retry(
+    engine: &Engine,
+    patience: Duration,
+    mut attempt: impl FnMut() -> Result<(), MigrateError>,
+) -> Result<(), MigrateError> {
+    let mut in_doubt_since = None;
+    let result = engine.retry_until(None, || match attempt() {
+        Err(MigrateError::InDoubt) => {
+            let waited = in_doubt_since.get_or_insert_with(Instant::now).elapsed();
+            match patience.saturating_sub(waited).as_millis() as u64 {
+                0 => Ok(Err(MigrateError::InDoubt)),
+                left_ms => Err(WaitReason::Cluster.at_most(left_ms)),
+            }
+        }
+        result => Ok(result),
+    });
+    result.await.unwrap_or(Err(MigrateError::InDoubt))
 }
 
 fn stripe_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
@@ -388,6 +434,10 @@ struct Sent {
 
 /// Sends the keys of one MIGRATE command.
 struct Sender<'a> {
+    engine: &'a Engine,
+    plan: &'a MigrateRequest,
+    /// How long a batch may wait for [`MigrateRequest::permit_change`].
+    patience: Duration,
     target: &'a mut MigrateTarget,
     copies: &'a mut Copies,
 }
@@ -398,6 +448,10 @@ impl Sender<'_> {
         let deliver = async {
             let mut next = 0;
             while next < dumps.len() {
+                retry(self.engine, self.patience, || {
+                    self.plan.permit_change(self.engine)
+                })
+                .await?;
                 let note = |i, answer| match answer {
                     Ok(()) => arrived.push(next + i),
                     Err(error) => refused = refused.take().or(Some(error)),
@@ -448,7 +502,8 @@ fn migrate_blocking(plan: MigrateRequest, locked: &mut Locked<'_>, w: &mut Worke
         .collect();
     let removable = removable.ok_or_else(|| ServerError::new(MigrateError::Held))?;
     let replicas = plan.required_replicas().map_err(ServerError::new)?;
-    let sent = send_blocking(&plan, &dumps, replicas)?;
+    let engine = Arc::clone(&w.engine);
+    let sent = send_blocking(&engine, &plan, &dumps, replicas)?;
     let keys: Vec<_> = sent.arrived.iter().map(|&i| removable[i]).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
     // If the keys return, their copies must go. A key that is deleted here later would otherwise come back.
@@ -459,7 +514,7 @@ fn migrate_blocking(plan: MigrateRequest, locked: &mut Locked<'_>, w: &mut Worke
         .collect();
     execute::undo::on_undo(w, move |_| {
         if !copies.is_empty()
-            && !send_blocking(&plan, &copies, 0).is_ok_and(|sent| sent.arrived.len() == copies.len())
+            && !send_blocking(&engine, &plan, &copies, 0).is_ok_and(|sent| sent.arrived.len() == copies.len())
         {
             tracing::warn!("An undone MIGRATE may have left copies on its target. Repeat it with REPLACE");
         }
@@ -475,7 +530,12 @@ fn migrate_blocking(plan: MigrateRequest, locked: &mut Locked<'_>, w: &mut Worke
 
 /// Sends the serialized keys. The calling thread blocks and keeps all its locks. The I/O runs on a helper thread,
 /// because the calling thread is already inside an event loop and cannot run a second one.
-fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey], replicas: usize) -> Result<Sent, ServerError> {
+fn send_blocking(
+    engine: &Engine,
+    plan: &MigrateRequest,
+    dumps: &[DumpedKey],
+    replicas: usize,
+) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
         let thread = holdfast_base_threads::spawn_scoped(scope, "migrate", || {
@@ -484,6 +544,9 @@ fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey], replicas: usize) ->
                 match MigrateTarget::open(&plan.address).await {
                     Ok(mut target) => {
                         let mut sender = Sender {
+                            engine,
+                            plan,
+                            patience: Duration::ZERO,
                             target: &mut target,
                             copies: &mut Copies::new(),
                         };
@@ -569,7 +632,7 @@ impl BackgroundMigrate {
         let view = engine.routing.get()?.view();
         let is_migrating = matches!(view.route(slot), Route::Mine { migrating_to } if migrating_to.is_some());
         is_migrating.then(|| {
-            let stop = WriteStop::paused(engine, StopCause::Handoff(SlotSet::from_iter([slot])));
+            let stop = WriteStop::paused(engine, StopCause::KeyTransfer(slot));
             let limit = engine.config.cluster_slot_migration_write_pause_timeout();
             (stop, Instant::now() + limit)
         })
@@ -578,6 +641,9 @@ impl BackgroundMigrate {
     /// Sends the serialized keys. Writes resume meanwhile if their pause reaches its deadline.
     async fn send_round(&mut self, target: &mut MigrateTarget, replace: bool, replicas: usize) -> Sent {
         let mut sender = Sender {
+            engine: &self.server.engine,
+            plan: &self.plan,
+            patience: self.plan.patience(&self.server.engine),
             target,
             copies: &mut self.copies,
         };
@@ -604,6 +670,9 @@ impl BackgroundMigrate {
         self.pause = None;
         if !self.plan.copy {
             let mut sender = Sender {
+                engine: &self.server.engine,
+                plan: &self.plan,
+                patience: self.plan.patience(&self.server.engine),
                 target: &mut target,
                 copies: &mut self.copies,
             };
@@ -730,6 +799,8 @@ enum MigrateError {
     Travels,
     #[error("{}", READONLY)]
     Replica,
+    #[error("TRYAGAIN The keys stay here, because this server has no lease or is handing them over")]
+    InDoubt,
     #[error("ERR Target instance is this server, and the keys are there already")]
     Here,
     #[error("ERR the slot of the keys now belongs to another node")]
