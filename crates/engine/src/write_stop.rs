@@ -188,6 +188,11 @@ impl WriteStops {
         self.summary.load(Ordering::Acquire) & !HANDOFF == OUTDATED_AOF
     }
 
+    /// Returns `true` if the writes to all slots are paused for no other cause than [`StopCause::ClusterFailover`].
+    pub(crate) fn awaits_only_cluster_failover(&self) -> bool {
+        self.summary.load(Ordering::Acquire) & !(HANDOFF | LOG_CLOSED) == CLUSTER_FAILOVER
+    }
+
     /// Returns `true` during the handoff of any slot.
     #[inline]
     pub fn has_handoff(&self) -> bool {

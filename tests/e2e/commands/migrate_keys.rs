@@ -659,3 +659,20 @@ fn source_without_a_lease_sends_nothing_until_it_has_one() -> Result<()> {
     assert_eq!(mover.receive()?, Reply::ok());
     Ok(())
 }
+
+#[test]
+fn sent_key_is_not_deleted_during_a_pause() -> Result<()> {
+    let server = Server::subject()?;
+    let (mut mover, mut other) = (server.connect()?, server.connect()?);
+    other.command("SET k 1")?;
+    let mut fake_target = begin_migrate(&mut mover, "KEYS k")?;
+    assert_eq!(other.command("CLIENT PAUSE 600000 WRITE")?, Reply::ok());
+    fake_target.answer("+OK")?;
+    fake_target.expect("RESTORE k", "+OK")?;
+    assert_eq!(mover.receive_within(QUIET)?, None);
+    assert_eq!(text(&mut other, "GET k")?, "\"1\"");
+    other.command("CLIENT UNPAUSE")?;
+    assert_eq!(mover.receive()?, Reply::ok());
+    assert_eq!(text(&mut other, "EXISTS k")?, ":0");
+    Ok(())
+}

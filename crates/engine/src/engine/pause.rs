@@ -73,6 +73,14 @@ impl Engine {
         (timeout_ms.is_some() || self.write_stops.pauses_all_slots()).then_some(Wait { reason, timeout_ms })
     }
 
+    /// Like [`Self::wait_for_pauses`], for a running MIGRATE. That may finish during CLUSTER FAILOVER until the log is closed,
+    /// because the replica catches up first.
+    pub fn wait_for_pauses_of_key_transfer(&self) -> Option<Wait> {
+        let is_exempt =
+            |wait: &Wait| wait.timeout_ms.is_none() && self.write_stops.awaits_only_cluster_failover();
+        self.wait_for_pauses().filter(|wait| !is_exempt(wait))
+    }
+
     /// Returns the fields `paused_reason`, `paused_actions` and `paused_timeout_milliseconds` of INFO, as in Valkey. The
     /// server's own pauses have no timeout.
     pub fn describe_pause(&self) -> (&'static str, &'static str, u64) {

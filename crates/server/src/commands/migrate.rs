@@ -32,7 +32,7 @@ use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeyGrammar, 
 use holdfast_engine::execute::Removable;
 use holdfast_engine::execute::{self, Change, ChangeKind};
 use holdfast_engine::session::Flow;
-use holdfast_engine::wait::WaitReason;
+use holdfast_engine::wait::{Wait, WaitReason};
 use holdfast_engine::worker::Worker;
 use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_engine::{Engine, READONLY};
@@ -273,7 +273,8 @@ fn epoch_of(cluster: &Cluster) -> Option<u64> {
     cluster.view().my_node_group().map(|group| group.epoch)
 }
 
-/// Repeats `attempt` while it fails with [`MigrateError::InDoubt`], for at most `patience`.
+/// Repeats `attempt` while it fails with [`MigrateError::InDoubt`], for at most `patience`. Waits for a pause
+/// without a limit, like any write.
 async fn retry(
     engine: &Engine,
     patience: Duration,
@@ -288,6 +289,7 @@ async fn retry(
                 left_ms => Err(WaitReason::Cluster.at_most(left_ms)),
             }
         }
+        Err(MigrateError::Paused(wait)) => Err(wait),
         result => Ok(result),
     });
     result.await.unwrap_or(Err(MigrateError::InDoubt))
@@ -703,7 +705,7 @@ impl BackgroundMigrate {
                 sent = self.send_round(target, replace, replicas).await;
             }
             self.rounds += 1;
-            self.settle(&sent.arrived)?;
+            self.settle(&sent.arrived).await?;
             refused = refused.or(sent.refused.map(MigrateError::from));
             if self.dumps.is_empty() || sent.ended.is_err() {
                 return refused.or(sent.ended.err()).map_or(Ok(()), Err);
@@ -717,17 +719,33 @@ impl BackgroundMigrate {
     /// Finishes one round of sending. Each key that the target accepted is deleted from this server, unless the key
     /// changed during the transfer. A changed key is serialized again for the next round. Keys that the target refused
     /// stay on this server.
-    fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
+    async fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
         if self.plan.copy || arrived.is_empty() {
             self.dumps.clear();
             return Ok(());
         }
-        Worker::with(|w, _| {
-            w.begin_batch();
-            let settled = self.finish_transfer(arrived, w);
-            w.end_batch();
-            settled
-        })
+        if let Some((_, deadline)) = self.pause
+            && let Ok(settled) =
+                tokio::time::timeout_at(deadline.into(), self.finish_when_permitted(arrived)).await
+        {
+            return settled;
+        }
+        self.pause = None;
+        self.finish_when_permitted(arrived).await
+    }
+
+    async fn finish_when_permitted(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
+        let engine = Arc::clone(&self.server.engine);
+        let patience = self.plan.patience(&engine);
+        let attempt = || {
+            Worker::with(|w, _| {
+                w.begin_batch();
+                let settled = self.finish_transfer(arrived, w);
+                w.end_batch();
+                settled
+            })
+        };
+        retry(&engine, patience, attempt).await
     }
 
     fn finish_transfer(&mut self, arrived: &[usize], w: &mut Worker) -> Result<(), MigrateError> {
@@ -736,7 +754,10 @@ impl BackgroundMigrate {
             .engine
             .keyspace
             .lock(&self.plan.stripes(&server.engine.keyspace));
-        self.plan.permit(&server.engine)?;
+        if let Some(wait) = server.engine.wait_for_pauses_of_key_transfer() {
+            return Err(MigrateError::Paused(wait));
+        }
+        self.plan.permit_change(&server.engine)?;
         let sent = std::mem::take(&mut self.dumps);
         let (mut done, mut again) = (Vec::new(), Vec::new());
         for &i in arrived {
@@ -801,6 +822,8 @@ enum MigrateError {
     Replica,
     #[error("TRYAGAIN The keys stay here, because this server has no lease or is handing them over")]
     InDoubt,
+    #[error("TRYAGAIN Writes are paused")]
+    Paused(Wait),
     #[error("ERR Target instance is this server, and the keys are there already")]
     Here,
     #[error("ERR the slot of the keys now belongs to another node")]
