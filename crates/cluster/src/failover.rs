@@ -6,6 +6,7 @@
 //!                                              (at shutdown: asks an in-sync replica to start)
 //! sends a request with its log offset     ->   pauses writes, like CLIENT PAUSE WRITE
 //! repeats it until the outcome is known   ->   waits until the in-sync replicas have caught up or are removed
+//!                                              waits for running MIGRATE commands
 //!                                              once the requester has caught up: blocks all writes
 //!                                              gets the failover committed
 //! becomes the primary                          becomes a replica; redirects paused clients to the new primary
@@ -27,7 +28,7 @@ use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_replication::primary::ReplicaStage;
-use holdfast_storage::keyspace::StripeSet;
+use holdfast_storage::keyspace::{Locked, StripeSet};
 use parking_lot::Mutex;
 
 use super::{in_sync, react};
@@ -364,30 +365,34 @@ fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
 
 /// Blocks all further writes and returns `true` if the replica has the whole log. Returns `false` for a replica that is
 /// not replicating from this node, because its offset may refer to another primary's log, and while
-/// [`should_wait_for_replies`] holds.
+/// [`should_wait`] holds.
 fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, failover: &ActiveFailover) -> bool {
-    let _all = cluster.engine.keyspace.lock(&StripeSet::All);
+    let mut all = cluster.engine.keyspace.lock(&StripeSet::All);
     // Changes to function libraries are logged without taking a stripe lock, so they must be blocked separately.
     let _functions = cluster.engine.scripts.libraries.change();
     let replica = cluster.replication.primary.replica(request.to);
     let follows =
         replica.is_some_and(|replica| replica.stage() == ReplicaStage::Online && !replica.client.is_killed());
     let has_all = follows && cluster.engine.log.end_offset() == request.offset;
-    let is_ready = has_all && !should_wait_for_replies(cluster, failover);
+    let is_ready = has_all && !should_wait(cluster, failover, &mut all);
     if is_ready {
         failover.stop.close_log();
     }
     is_ready
 }
 
-/// Returns `true` if the failover should wait, because replies still wait for replicas. The role change would close
-/// their connections. The wait leaves the failover half of its time. A shutdown does not wait: it has far less time,
-/// and closes those connections anyway.
-fn should_wait_for_replies(cluster: &Cluster, failover: &ActiveFailover) -> bool {
+/// Returns `true` if the failover should wait for one of these:
+/// - Replies still wait for replicas. The role change would close their connections.
+/// - MIGRATE is running. Its target would keep the copy of a key that a client has deleted here.
+///
+/// The wait leaves the failover half of its time. A shutdown does not wait: it has far less time, and closes the
+/// connections anyway.
+fn should_wait(cluster: &Cluster, failover: &ActiveFailover, all: &mut Locked<'_>) -> bool {
     let engine = &cluster.engine;
     let log_end = engine.gate.depends_on(engine.log.last_change_offset());
     let confirmed = engine.gate.confirmed_by(GateSource::InSyncReplicas);
-    confirmed.is_some_and(|confirmed| confirmed < log_end)
+    let awaits_replies = confirmed.is_some_and(|confirmed| confirmed < log_end);
+    (awaits_replies || all.each().any(|(_, stripe)| stripe.has_keys_in_transit()))
         && engine.shutdown_elapsed().is_none()
         && failover.started_at.elapsed() < engine.config.cluster_manual_failover_timeout() / 2
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use holdfast_tests::ask;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::relay::Relay;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
@@ -674,5 +674,38 @@ fn sent_key_is_not_deleted_during_a_pause() -> Result<()> {
     other.command("CLIENT UNPAUSE")?;
     assert_eq!(mover.receive()?, Reply::ok());
     assert_eq!(text(&mut other, "EXISTS k")?, ":0");
+    Ok(())
+}
+
+#[test]
+fn planned_failover_waits_for_a_running_migrate() -> Result<()> {
+    let nodes = Cluster::start(Setup::one_shard(
+        1,
+        &[("cluster-manual-failover-timeout", "600000")],
+    ))?;
+    let (mut mover, mut other) = (nodes[0].connect()?, nodes[0].connect()?);
+    assert_eq!(other.command("MSET {a}deleted 1 {a}moved 1")?, Reply::ok());
+    wait_until("the replica has the keys", || {
+        Ok(nodes[1].call(&["DBSIZE"])? == Reply::Integer(2))
+    })?;
+    let mut fake_target = begin_migrate(&mut mover, "KEYS {a}deleted {a}moved")?;
+    fake_target.answer("+OK")?;
+    fake_target.expect("RESTORE-ASKING {a}deleted", "+OK")?;
+    assert_eq!(fake_target.command()?[1], "{a}moved");
+    assert_eq!(text(&mut other, "DEL {a}deleted")?, ":1");
+    let mut operator = nodes[1].connect()?;
+    operator.send(&["CLUSTER", "FAILOVER"])?;
+    wait_until("the failover has begun", || {
+        Ok(ask::info(&mut other, "clients", "paused_actions")? == "write" || nodes.primary_of(0)? == Some(1))
+    })?;
+    assert!(fake_target.is_silent()?);
+    fake_target.answer("+OK")?;
+    fake_target.expect("ASKING", "+OK")?;
+    fake_target.expect("DEL {a}deleted", ":1")?;
+    assert_eq!(mover.receive()?, Reply::ok());
+    wait_until("the replica has taken over", || {
+        Ok(nodes.primary_of(0)? == Some(1))
+    })?;
+    assert_eq!(nodes[1].call(&["DBSIZE"])?, Reply::Integer(0));
     Ok(())
 }

@@ -301,6 +301,11 @@ impl Stripe {
         !self.watched.is_empty() && watched().is_some_and(|watched| watched.in_transit.is_some())
     }
 
+    /// Returns `true` if any key is migrating to another server. Visits all watched keys.
+    pub fn has_keys_in_transit(&self) -> bool {
+        self.watched.values().any(|watched| watched.in_transit.is_some())
+    }
+
     /// Notifies a key's watchers that it has changed.
     #[inline]
     pub fn touch(&mut self, db: u32, key: &[u8]) {
