@@ -128,6 +128,8 @@ def check_commands(resources, names):
     assert run(*redis_cli(resources, names[-1], 6379, log_in=False), "ping").startswith("NOAUTH")
     cli = redis_cli(resources, names[-1], 6379)
     assert run(*cli, "config", "get", "cluster-failover-time").endswith("5000")
+    if MODE != "standalone":
+        assert run(*cli, "config", "get", "cluster-primary-wait-time").endswith("300000")
     wait_for_reply("OK", *cli, "-c", "set", "key", "value")
     assert run("docker", "exec", names[0], "as-admin", "redis-cli", "ping") == "PONG"
     if MODE == "cluster":

@@ -210,6 +210,8 @@ cluster-port 16379
 include /etc/holdfast/config/shape.conf
 cluster-rejoin-on-restart yes
 shutdown-on-sigterm failover
+{{- /* A rollout may stop a primary whose replica lacks its writes. The volume outlives the pod, so the shard waits for it. */}}
+cluster-primary-wait-time 300000
 {{- range $name, $port := pick (include "holdfast.clientPorts" . | fromJson) "standalone" "standalone-tls" }}
 {{ $name }}-port {{ $port }}
 {{- end }}
