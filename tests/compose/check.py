@@ -294,6 +294,33 @@ def new_password():
     assert_closed(earlier)
 
 
+def restart_with_password(password):
+    """The cluster state keeps the previous password, which the nodes then do not show."""
+    run("docker-compose", "down")
+    (SECRETS / "password").write_text(f"{password}\n")
+    client["password"] = password
+    run(*UP)
+
+
+def password_changed_while_down():
+    """The previous password must not become valid again, whether or not the operator drops it before the next change."""
+    for number, drops_first in enumerate([True, False]):
+        previous, current, following = client["password"], f"offline-{number}", f"online-{number}"
+        restart_with_password(current)
+        if drops_first:
+            operate(UPGRADE, "--drop-old-passwords")
+            # This command starts from the cluster state's passwords.
+            run(*cli("NODE_2"), "-e", "ACL", "SETUSER", "default", f">{current}")
+            assert_refused_everywhere(previous)
+        (SECRETS / "password").write_text(f"{following}\n")
+        operate(UPGRADE)
+        assert_refused_everywhere(previous)
+        wait_for_writes()
+        client["password"] = following
+        operate(UPGRADE, "--drop-old-passwords")
+        assert_refused_everywhere(current)
+
+
 def tls_mistakes():
     configure("HOLDFAST_TLS", "required")
     refused("secrets/tls.crt is missing", UPGRADE)
@@ -331,7 +358,7 @@ def new_certificate():
 
 STEPS = [grow, dead_node, forgotten_scale, shrink, shrink_with_a_dead_node, shrink_with_the_only_copy, rolling_upgrade,
          lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink,
-         password, new_password, tls_mistakes, tls, new_certificate]
+         password, new_password, password_changed_while_down, tls_mistakes, tls, new_certificate]
 
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
