@@ -321,6 +321,16 @@ def password_changed_while_down():
         assert_refused_everywhere(current)
 
 
+def missing_password():
+    """A node that restarts without the file must not serve without a login."""
+    (SECRETS / "password").rename(SECRETS / "moved")
+    run("docker-compose", "restart", "--no-deps", "node-1")
+    wait_until("node-1 refuses to start", lambda: "secrets/password is missing" in run("sh", "-c", "docker-compose logs node-1 2>&1"))
+    (SECRETS / "moved").rename(SECRETS / "password")
+    run("docker-compose", "restart", "--no-deps", "node-1")
+    wait_until("node-1 has started", lambda: "PONG" in run(*cli("NODE_1"), "PING"))
+
+
 def tls_mistakes():
     configure("HOLDFAST_TLS", "required")
     refused("secrets/tls.crt is missing", UPGRADE)
@@ -358,7 +368,7 @@ def new_certificate():
 
 STEPS = [grow, dead_node, forgotten_scale, shrink, shrink_with_a_dead_node, shrink_with_the_only_copy, rolling_upgrade,
          lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink,
-         password, new_password, password_changed_while_down, tls_mistakes, tls, new_certificate]
+         password, new_password, password_changed_while_down, missing_password, tls_mistakes, tls, new_certificate]
 
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
