@@ -264,6 +264,7 @@ def wait_for_rollout():
 
 def new_password():
     set_user = ["kubectl", "exec", f"{NAME}-0", "--", "as-admin", "redis-cli", "ACL", "SETUSER", "default"]
+    revision = json.loads(run("helm", "status", "cache", "--output=json"))["version"]
     refused("ACL SETUSER", "helm", "upgrade", "cache", CHART, "--reuse-values", "--set=auth.password=second")
     operate(*set_user, ">second")
     upgrade("auth.password=second")
@@ -279,6 +280,7 @@ def new_password():
     for pod in run("kubectl", "get", "pods", "-l", "app.kubernetes.io/instance=cache", "-o", "name").split():
         operate("kubectl", "exec", pod, "--", "as-admin", "redis-cli", "CLIENT", "KILL", "USER", "default")
     assert_closed(earlier)
+    refused("ACL SETUSER", "helm", "rollback", "cache", str(revision))
 
 
 def tls():

@@ -36,7 +36,10 @@ def run(*command):
 
 
 def render(values):
-    """Returns the validated resources by kind. The headless service has the key "Headless", and the witness "Witness"."""
+    """Returns the validated resources by kind. The headless service has the key "Headless", and the witness "Witness".
+
+    The hook that checks the password has the keys "PasswordJob" and "PasswordSecret".
+    """
     values = "--set=image.repository={},image.tag={},".format(*IMAGE.split(":")) + values
     run("helm", "lint", "--strict", CHART, values)
     resources = {}
@@ -45,7 +48,8 @@ def render(values):
             kubernetes_validate.validate(resource, "1.33", strict=True)
         is_headless = resource.get("spec", {}).get("clusterIP") == "None"
         is_witness = resource["metadata"]["name"].endswith("-witness")
-        resources["Headless" if is_headless else "Witness" if is_witness else resource["kind"]] = resource
+        kind = "Password" * resource["metadata"]["name"].endswith("-password") + resource["kind"]
+        resources["Headless" if is_headless else "Witness" if is_witness else kind] = resource
     return resources
 
 
@@ -166,6 +170,20 @@ def check_resize(resources, values, names, root, cleanup):
     wait_for_reply("value", *redis_cli(resources, names[0], 6380), "get", "key")
 
 
+def check_password_hook(resources, host):
+    """A rollback is refused only if it changes the password to one that a running pod rejects."""
+    for kind in "PasswordJob", "PasswordSecret":
+        assert resources[kind]["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback"
+    assert resources["PasswordSecret"]["data"]["password"] == resources["Secret"]["data"]["password"]
+    accepted = base64.b64decode(resources["Secret"]["data"]["password"]).decode()
+    container = resources["PasswordJob"]["spec"]["template"]["spec"]["containers"][0]
+    for password, installed, target, code in [("dropped", accepted, host, 1), (accepted, "other", host, 0),
+                                              ("dropped", "dropped", host, 0), ("dropped", accepted, "down.invalid", 0)]:
+        hook = ["docker", "run", "--rm", "--entrypoint=", f"--network={NETWORK}", f"--env=REDISCLI_AUTH={password}",
+                f"--env=INSTALLED_PASSWORD={installed}", container["image"], *container["command"], target, "default"]
+        assert subprocess.run(hook).returncode == code, (password, installed, target)
+
+
 def selects(resources, service, stateful_set):
     labels = resources[stateful_set]["spec"]["template"]["metadata"]["labels"]
     return resources[service]["spec"]["selector"].items() <= labels.items()
@@ -233,6 +251,7 @@ def main(cleanup):
         wait_for_probes(container, name)
     check_commands(resources, list(pods))
     if MODE == "failover":
+        check_password_hook(resources, "test-holdfast-0.test-holdfast-pods")
         check_failover(resources, list(pods))
     if MODE == "cluster":
         check_resize(resources, values, list(pods), root, cleanup)

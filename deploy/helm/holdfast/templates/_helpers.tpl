@@ -15,6 +15,14 @@
 {{ .Values.auth.existingSecret | default (include "holdfast.name" .) }}
 {{- end }}
 
+{{/* When scripts/check-password runs, if ever. A revision is rendered before it is known what a rollback to it changes. */}}
+{{- define "holdfast.passwordHooks" -}}
+{{- if and (ne .Values.mode "standalone") (not .Values.auth.existingSecret) }}
+{{- $old := dig "data" "password" "" (lookup "v1" "Secret" .Release.Namespace (include "holdfast.name" .)) }}
+{{- if and $old .Values.auth.password (ne $old (b64enc .Values.auth.password)) }}pre-upgrade,{{ end }}pre-rollback
+{{- end }}
+{{- end }}
+
 {{/* The stage of TLS: off, optional or required. */}}
 {{- define "holdfast.tls" -}}
 {{ empty .Values.tls.existingSecret | ternary "off" (.Values.tls.mode | default "required") }}

@@ -1,26 +1,12 @@
 {{- $name := include "holdfast.name" . }}
-{{- if and (ne .Values.mode "standalone") .Values.auth.password (not .Values.auth.existingSecret) }}
-{{- $old := dig "data" "password" "" (lookup "v1" "Secret" .Release.Namespace $name) }}
-{{- if and $old (ne $old (b64enc .Values.auth.password)) }}
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name }}-password
-  {{- include "holdfast.metadata" . | nindent 2 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-2"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
-data:
-  password: {{ b64enc .Values.auth.password | quote }}
----
+{{- if include "holdfast.passwordHooks" . }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-password
   {{- include "holdfast.metadata" . | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-upgrade
+    helm.sh/hook: {{ include "holdfast.passwordHooks" . }}
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
@@ -41,12 +27,12 @@ spec:
           args: {{ list $name .Release.Namespace | toJson }}
           env:
             - { name: REDISCLI_AUTH, valueFrom: { secretKeyRef: { name: {{ $name }}-password, key: password } } }
+            - { name: INSTALLED_PASSWORD, valueFrom: { secretKeyRef: { name: {{ $name }}, key: password, optional: true } } }
             - { name: HOLDFAST_TLS, value: {{ include "holdfast.tls" . | quote }} }
           resources: { requests: { cpu: 10m, memory: 128Mi }, limits: { memory: 128Mi } }
           securityContext: {{ include "holdfast.containerSecurity" . }}
       {{- with .Values.tls.existingSecret }}
           volumeMounts: [{ name: tls, mountPath: /etc/holdfast/tls, readOnly: true }]
-      volumes: [{ name: tls, secret: { secretName: {{ . }} } }]
+      volumes: [{ name: tls, secret: { secretName: {{ . }}, optional: true } }]
       {{- end }}
-{{- end }}
 {{- end }}
