@@ -39,6 +39,19 @@ sentinel_setting() {
     echo "$value"
 }
 
+# Takes Sentinel's command line. Fails if a variable asks for a password, but Sentinel would start without one.
+# The password is not passed on, because it may be meant for the servers, and many clients send none to Sentinel.
+check_sentinel_password() {
+    variable=$(env | grep -E -e '^(HOLDFAST_PASSWORD|(HOLDFAST|REDIS|VALKEY)_PASSWORD_FILE)=.' \
+        -e '^(REDIS_ARGS|(HOLDFAST|REDIS|VALKEY)_EXTRA_FLAGS)=.*--requirepass' | sed -n '1s/=.*//p')
+    [ -n "$variable" ] || return 0
+    login=$(sentinel_setting requirepass "$@"; sentinel_setting aclfile "$@"; sentinel_setting 'user default' "$@" | sed /nopass/d)
+    [ -z "$login" ] || return 0
+    echo "Sentinel does not read $variable, and would start without a password." \
+        "Put requirepass into its configuration file, or remove the variable from this container." >&2
+    exit 1
+}
+
 if [ "${1:-}" = valkey-sentinel ]; then
     shift
     set -- redis-sentinel "$@"
@@ -64,6 +77,7 @@ case ${1##*/} in
         set -- "$@" ${REDIS_ARGS:-} ${REDIS_EXTRA_FLAGS:-} ${VALKEY_EXTRA_FLAGS:-} ${HOLDFAST_EXTRA_FLAGS:-}
         ;;
     redis-sentinel)
+        check_sentinel_password "$@"
         # Sentinel does not write the file for the health check.
         port=$(sentinel_setting port "$@")
         if [ "$port" = 0 ]; then

@@ -331,6 +331,13 @@ def missing_password():
     wait_until("node-1 has started", lambda: "PONG" in run(*cli("NODE_1"), "PING"))
 
 
+def sentinel_password():
+    """Sentinel reads no variables, so it must not start without the password that one of them asks for."""
+    script = "touch s.conf; exec timeout 60 docker-entrypoint.sh redis-sentinel /data/s.conf"
+    for variable in "HOLDFAST_PASSWORD=secret", "HOLDFAST_PASSWORD_FILE=/secret", "REDIS_ARGS=--requirepass secret":
+        refused("Put requirepass into", "docker", "run", "--rm", f"--env={variable}", f"{IMAGE}:old", "sh", "-c", script)
+
+
 def tls_mistakes():
     configure("HOLDFAST_TLS", "required")
     refused("secrets/tls.crt is missing", UPGRADE)
@@ -368,7 +375,8 @@ def new_certificate():
 
 STEPS = [grow, dead_node, forgotten_scale, shrink, shrink_with_a_dead_node, shrink_with_the_only_copy, rolling_upgrade,
          lost_volume, lost_machine, drained_machine, upgrade_without_a_node, down_and_up, shrink_one_by_one, failed_shrink,
-         password, new_password, password_changed_while_down, missing_password, tls_mistakes, tls, new_certificate]
+         password, new_password, password_changed_while_down, missing_password, sentinel_password, tls_mistakes,
+         tls, new_certificate]
 
 os.environ.update(HOLDFAST_IMAGE=f"{IMAGE}:old")
 choose_ports()
