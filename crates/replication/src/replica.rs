@@ -104,9 +104,7 @@ pub struct PrimaryLink {
     needs_full_sync: AtomicBool,
     /// True if the last full sync failed because the new data did not fit beside the old data.
     lacks_room: AtomicBool,
-    /// True if the link comes from the configuration at startup. The loaded data is then taken to be this primary's.
-    is_from_startup: bool,
-    /// True if a sentinel has contacted this server while it had this primary's data.
+    /// True if a sentinel has contacted this server while the link was up.
     has_sentinel: AtomicBool,
     /// See [`Self::failures`].
     failures: Mutex<(u32, String)>,
@@ -130,7 +128,6 @@ impl PrimaryLink {
             received_to: AtomicU64::new(0),
             needs_full_sync: AtomicBool::new(false),
             lacks_room: AtomicBool::new(false),
-            is_from_startup: false,
             has_sentinel: AtomicBool::new(false),
             failures: Mutex::default(),
         }
@@ -191,11 +188,10 @@ impl PrimaryLink {
         *failures = (failures.0.saturating_add(1), error);
     }
 
-    /// Records that a sentinel is monitoring this replica. Does nothing while a link that REPLICAOF has created is down,
-    /// because the replica's data may then still come from an earlier primary.
+    /// Records that a sentinel is monitoring this replica. Does nothing while the link to the primary is down, because
+    /// the replica's data may then still come from an earlier primary.
     pub fn note_sentinel(&self) {
-        self.has_sentinel
-            .fetch_or(self.is_up() || self.is_from_startup, Ordering::Relaxed);
+        self.has_sentinel.fetch_or(self.is_up(), Ordering::Relaxed);
     }
 
     fn is_stopped(&self) -> bool {
@@ -375,11 +371,9 @@ pub fn follow(
     if was_primary {
         unblock_all(replication, all);
     }
-    let link = PrimaryLink {
-        is_from_startup: was_primary && replication.engine.is_loading(),
-        ..PrimaryLink::new(host, port, node, down_since_ms)
-    };
-    replication.follower.replace(Some(Arc::new(link)));
+    replication
+        .follower
+        .replace(Some(Arc::new(PrimaryLink::new(host, port, node, down_since_ms))));
     if !replication.follower.has_thread.swap(true, Ordering::AcqRel) {
         let for_thread = Arc::clone(replication);
         if let Err(error) = holdfast_base_threads::spawn("replica", move || primary_link::run(&for_thread)) {

@@ -130,15 +130,3 @@ fn a_primary_remembers_its_loss_across_a_restart_until_it_is_given_a_role() -> R
     assert!(!reports_loss(&primary)?);
     Ok(())
 }
-
-#[test]
-fn a_replica_that_has_restarted_too_is_not_emptied() -> Result<()> {
-    let (pair, primary, replica) = Pair::start()?;
-    primary.kill()?;
-    replica.terminate()?;
-    let replica = pair.replica()?;
-    say_hello(&replica)?;
-    assert!(reports_loss(&pair.primary()?)?);
-    assert_eq!(text(&mut replica.connect()?, "EXISTS k")?, ":1");
-    Ok(())
-}
