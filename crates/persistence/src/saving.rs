@@ -37,6 +37,8 @@ pub struct Saving {
     pub neighbours: Neighbours,
     /// True if a BGSAVE SCHEDULE is pending.
     pub scheduled: AtomicBool,
+    /// True from a full sync until the next successful save.
+    has_unsaved_sync: AtomicBool,
     /// Unix time of the last successful save, in seconds. Initially the startup time.
     last_save_s: AtomicI64,
     /// Steady clock time of the last successful save, in ms. Initially the startup time.
@@ -63,6 +65,7 @@ impl Saving {
             encryption,
             neighbours: Neighbours::default(),
             scheduled: AtomicBool::new(false),
+            has_unsaved_sync: AtomicBool::new(false),
             last_save_s: AtomicI64::new(now_ms / 1000),
             saved_at_ms: AtomicI64::new(now_ms),
             tried_at_ms: AtomicI64::new(0),
@@ -308,6 +311,7 @@ fn note_saved(persistence: &Persistence, dirty: u64) {
         .saved_at_ms
         .store(persistence.engine.steady_ms(), Ordering::Relaxed);
     saving.saves.fetch_add(1, Ordering::Relaxed);
+    saving.has_unsaved_sync.store(false, Ordering::Relaxed);
     persistence
         .engine
         .stats
@@ -317,13 +321,14 @@ fn note_saved(persistence: &Persistence, dirty: u64) {
     persistence.engine.set_save_failed(saving.last_failed());
 }
 
-/// Schedules a save after a full sync, if snapshots are what a restart loads. The file has none of the new data, and the next
-/// save point may be an hour away.
-pub fn schedule_for_new_data(persistence: &Persistence) {
-    let config = &persistence.engine.config;
-    if !config.appendonly() && !config.save_points().is_empty() {
-        persistence.saving.scheduled.store(true, Ordering::Relaxed);
-    }
+/// Makes the save points due, if snapshots are what a restart loads. The file has none of the new data, and the next save
+/// may be an hour away.
+pub fn note_full_sync(persistence: &Persistence) {
+    let is_due = !persistence.engine.config.appendonly();
+    persistence
+        .saving
+        .has_unsaved_sync
+        .store(is_due, Ordering::Relaxed);
 }
 
 /// Starts a save if one is due. Runs once a second.
@@ -335,6 +340,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
     let scheduled = saving.scheduled.load(Ordering::Relaxed);
     let seconds_since =
         |at_ms: &AtomicI64| (persistence.engine.steady_ms() - at_ms.load(Ordering::Relaxed)) / 1000;
+    let has_unsaved_sync = saving.has_unsaved_sync.load(Ordering::Relaxed);
     let changes = changes(persistence);
     let since_save = seconds_since(&saving.saved_at_ms);
     let may_retry = !saving.last_failed() || seconds_since(&saving.tried_at_ms) > RETRY_DELAY_S;
@@ -347,7 +353,9 @@ pub fn cron(persistence: &Arc<Persistence>) {
         .config
         .save_points()
         .into_iter()
-        .find(|point| changes >= point.changes.max(1) && since_save > point.seconds as i64)
+        .find(|point| {
+            has_unsaved_sync || changes >= point.changes.max(1) && since_save > point.seconds as i64
+        })
         .filter(|_| may_retry && has_rested);
     if due.is_none() && !scheduled {
         return;
@@ -356,7 +364,9 @@ pub fn cron(persistence: &Arc<Persistence>) {
     let Some(claim) = persistence.snapshots.claim(Purpose::BackgroundSave) else {
         return;
     };
-    if let Some(point) = due {
+    if due.is_some() && has_unsaved_sync {
+        tracing::info!("Saving the data of the full sync");
+    } else if let Some(point) = due {
         tracing::info!(
             "{} changes in {} seconds. Saving...",
             point.changes,

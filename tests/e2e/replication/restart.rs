@@ -424,10 +424,17 @@ fn a_replica_with_save_points_saves_the_data_of_a_full_sync() -> Result<()> {
     let saving = options().dir(dir.path()).directive("save", "3600 1");
     let primary = Server::start(Role::Subject, &options())?;
     let replica = Server::start(Role::Subject, &saving)?;
+    // A file cannot replace a folder.
+    let file = dir.path().join("dump.rdb");
+    std::fs::create_dir(&file)?;
     primary.connect()?.command("SET k v")?;
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    wait_until("the data is saved", || Ok(dir.path().join("dump.rdb").exists()))?;
+    wait_until("a save has failed", || {
+        Ok(replica.log().contains("Background saving error"))
+    })?;
+    std::fs::remove_dir(&file)?;
+    wait_until("the data is saved", || Ok(file.exists()))?;
     drop(replica);
     let restarted = Server::start(Role::Subject, &saving)?;
     assert_eq!(restarted.connect()?.command("DBSIZE")?, Reply::Integer(1));

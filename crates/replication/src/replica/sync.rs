@@ -282,7 +282,7 @@ impl FullSync<'_> {
             replication.follower.set_whole(true);
         }
         self.applier.exchange(locked, twin);
-        saving::schedule_for_new_data(persistence);
+        saving::note_full_sync(persistence);
         drop(claim);
         persistence.loading.note(&loaded);
         tracing::info!(
