@@ -730,6 +730,7 @@ impl ConsensusEngine {
             failover_ms: self.timing.failover_ms,
             was_removed: self.meta.was_removed,
             must_join: self.must_join(),
+            is_first_seed: self.founder,
             is_confirmed: self.identity.is_confirmed && !self.has_copied_log() && self.halted.is_none(),
             is_stale: self.committed_index() > self.state.index && self.stuck(self.timing.stuck_ms),
             is_joint: self.is_joint(),

@@ -62,15 +62,20 @@ fn obeys_seeds(cluster: &Cluster) -> bool {
     !cluster.engine.config.cluster_seeds().is_empty() && !cluster.plane().group().was_removed
 }
 
-/// Returns `true` if no slot is assigned yet, and the cluster has several nodes or this node still looks for it.
+/// Returns `true` if no slot is assigned yet, and this node has not founded its cluster or still looks for it.
 ///
 /// The assignment will come from an operator, from `cluster-initial-primaries` or from a Redis Cluster conversion. A
 /// node must not claim slots before then. Otherwise the cluster would count as already formed, and the other nodes
 /// would get no slots.
 fn is_undecided(cluster: &Cluster) -> bool {
     let must_join = obeys_seeds(cluster) && cluster.plane().group().must_join;
-    let state = &cluster.view().state;
-    (must_join || state.nodes.len() > 1) && state.assigned() == 0
+    let view = cluster.view();
+    (must_join || !is_founder(cluster, &view)) && view.state.assigned() == 0
+}
+
+/// Returns `true` if this node is alone, or is the first seed. The others may join that one before it has claimed its slots.
+fn is_founder(cluster: &Cluster, view: &View) -> bool {
+    view.state.nodes.len() <= 1 || cluster.plane().group().is_first_seed
 }
 
 async fn wait_until_decided(cluster: &Arc<Cluster>) {
@@ -145,7 +150,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
         );
     }
     // The keys come from a standalone server, whose clients may use any slot.
-    let is_new = view.state.nodes.len() == 1 && view.state.assigned() == 0;
+    let is_new = is_founder(cluster, &view) && view.state.assigned() == 0;
     if is_new && !free.is_empty() && cluster.engine.config.has_standalone_port() {
         free = (0..SLOTS).collect();
     }

@@ -28,6 +28,10 @@ pub fn form(cluster: &Arc<Cluster>) {
     if cluster.plane().group().must_join || !cluster.seed_lookup.may_form(view.state.nodes.len()) {
         return;
     }
+    // The layout ignores keys, so the first seed claims their slots instead.
+    if cluster.plane().group().is_first_seed && !cluster.engine.keyspace.is_empty() {
+        return;
+    }
     let is_present = |node: &Node| cluster.is_present(&view, node);
     let replicas = cluster.engine.config.cluster_replicas_per_primary();
     let Some(node_groups) = plan(&view.state, primaries, replicas, is_present) else {

@@ -450,6 +450,7 @@ impl ClusterControl for RaftControlPlane {
             is_confirmed: status.is_confirmed,
             was_removed: status.was_removed,
             must_join: status.must_join,
+            is_first_seed: status.is_first_seed,
             fault: match status.halted {
                 Some(why) => Some(why.to_string()),
                 None => status.is_stale.then(|| STALE_VIEW.to_owned()),

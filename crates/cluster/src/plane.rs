@@ -109,6 +109,8 @@ pub struct GroupStatus {
     pub was_removed: bool,
     /// True while this node must not form a cluster, because it joins one or has to look for one.
     pub must_join: bool,
+    /// True if this node is the first of its seeds, and has joined no other node's cluster.
+    pub is_first_seed: bool,
     /// The reason why this node's view no longer follows the cluster, if a fault of this node is the cause.
     pub fault: Option<String>,
     /// The view has every change that was committed before this time, in monotonic ms. `None` until a leader has

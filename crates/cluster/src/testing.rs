@@ -234,6 +234,7 @@ impl ClusterControl for InMemoryControlPlane {
             is_confirmed: true,
             was_removed: false,
             must_join: false,
+            is_first_seed: false,
             fault: None,
             complete_as_of_ms: None,
             queued_bytes: 0,

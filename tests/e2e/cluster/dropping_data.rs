@@ -896,3 +896,25 @@ fn writes_outside_the_cluster_win_no_election_and_are_saved() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn the_first_seed_keeps_its_keys_if_new_nodes_start_with_it() -> Result<()> {
+    let mut nodes = start_seeded_shard()?;
+    (0..3).for_each(|node| nodes.kill(node));
+    for node in 0..3 {
+        std::fs::remove_file(nodes.data_dir(node).join("nodes.conf"))?;
+    }
+    for node in [1, 2] {
+        std::fs::remove_dir_all(nodes.data_dir(node).join("appendonlydir"))?;
+        nodes.restart_node(node)?;
+    }
+    // A layout would give the first seed only a third of the slots.
+    nodes.set_at_next_start(0, "cluster-initial-primaries", "3");
+    nodes.set_at_next_start(0, "cluster-replicas-per-primary", "0");
+    nodes.restart_node(0)?;
+    wait_for_info(&nodes[0], "cluster_state:ok")?;
+    wait_for_info(&nodes[0], "cluster_known_nodes:3")?;
+    assert_eq!(nodes.cluster_info(0, "cluster_size")?, "1");
+    assert_eq!(nodes[0].text(&["GET", "k"])?, "v");
+    Ok(())
+}

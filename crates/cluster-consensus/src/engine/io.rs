@@ -365,6 +365,8 @@ pub struct ConsensusStatus {
     pub was_removed: bool,
     /// True while this node must not form a cluster, because it joins one or has to look for one.
     pub must_join: bool,
+    /// True if this node is the first of its seeds, and has joined no other node's cluster.
+    pub is_first_seed: bool,
     /// True if this node cannot apply committed entries, because it cannot write them to its log.
     pub is_stale: bool,
     /// True during a change of the voters, while a majority of the former voters is needed too (joint consensus).
