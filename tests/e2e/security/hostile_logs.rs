@@ -47,6 +47,9 @@ const HARMFUL: [&str; 22] = [
 /// corrupt. Corrupt files are outside the scope of this test.
 const TRANSACTIONS: [&str; 3] = ["multi", "exec", "discard"];
 
+/// Commands that name a database. The test gives them only database 0, because a missing one ends a load on purpose.
+const WITH_DATABASE: [&str; 3] = ["select", "move", "swapdb"];
+
 /// Returns the commands to test: those in `HARMFUL`, plus every command and subcommand with arguments taken from
 /// `WORDS`.
 fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
@@ -68,7 +71,10 @@ fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
             }
             let arity = fields[1].integer().context("its arity")?.unsigned_abs() as usize;
             for more in 0..3 {
-                for word in WORDS {
+                for word in WORDS
+                    .into_iter()
+                    .filter(|word| *word == "0" || !WITH_DATABASE.contains(&name))
+                {
                     let mut words: Vec<String> = name.split('|').map(str::to_owned).collect();
                     words.resize((arity + more).max(words.len()), word.to_owned());
                     all.push(words);
