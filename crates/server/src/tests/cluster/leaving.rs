@@ -301,6 +301,8 @@ fn promoted_replica_removes_leftover_keys() {
     let mut s = node.fixture.session();
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
     node.follow();
+    // The keys count as the new group's only after a sync.
+    holdfast_replication::ClusterHooks::resumed(&*node.fixture.cluster());
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
     node.migrate(A, name(3));
     // Without a report, the node would count as one that has just loaded its files, and check them in the background.
