@@ -227,10 +227,9 @@ fn an_undone_block_leaves_no_client_with_two_users() -> Result<()> {
     expect(client, &[("ACL SETUSER app on nopass +@all ~*", "+OK")])?;
     let too_large = "EVAL return#string.rep('x',20000000) 0";
     let reply = run_block(client, &["SET b 1", "AUTH app x", too_large])?;
-    assert!(reply.contains("EXECABORT"), "{reply}");
-    assert!(client.command("GET b").is_err(), "the client is disconnected");
+    assert!(reply.contains("may follow AUTH"), "{reply}");
+    expect(client, &[("ACL WHOAMI", r#""default""#)])?;
 
-    let client = &mut cluster.connect_standalone(1)?;
     let reply = run_block(client, &["SET b 1", "DEBUG RELOAD", too_large, "AUTH app x"])?;
     assert!(reply.contains("The rest of the transaction"), "{reply}");
     assert!(client.command("GET b").is_err(), "the client is disconnected");

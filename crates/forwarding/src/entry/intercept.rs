@@ -159,8 +159,8 @@ impl Entry {
         }
         let slot = match is_exec && has_command_after_login(session) {
             true => Err(
-                "ERR No other command may follow AUTH or HELLO in a transaction that needs other nodes"
-                    .into(),
+                "EXECABORT Transaction discarded because of: No other command may follow AUTH or HELLO in a transaction \
+                 that needs other nodes",
             ),
             false => slot,
         };
