@@ -22,7 +22,7 @@ use crate::archive::segment::{StoredSegment, shard_number};
 use crate::catalog::{BackupManifest, format_time};
 use crate::error::{Result, failed};
 
-/// A primary that goes on for this long after its replica's promotion may not have been replaced.
+/// The longest overlap of a primary and its promoted replica that counts as a handover. A longer one makes them rivals.
 const MAX_HANDOVER_MS: i64 = 2000;
 
 /// What is known about one history.

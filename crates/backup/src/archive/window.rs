@@ -44,7 +44,7 @@ pub fn list<'a>(store: &dyn BackupStore, manifests: &[&'a BackupManifest]) -> Re
         let rivals = lineage.rivals_of_backup(manifest, manifest.time * 1000);
         let mut window = RestoreWindow::of(store, manifest, next_ms.unwrap_or(i64::MAX))?;
         if let Some(window) = &mut window {
-            // The archive has no gap where a rival goes on.
+            // The end of this window is no gap if another primary's log continues after it.
             window.ends_in_gap &= rivals.iter().all(|rival| rival.end_ms <= window.until_ms);
         }
         listed.push(ListedBackup {
