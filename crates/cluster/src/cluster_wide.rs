@@ -18,9 +18,11 @@ pub mod stored_user;
 mod sync;
 mod users;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use bytes::Bytes;
 use holdfast_engine::Engine;
 use holdfast_engine::wait::WaitReason;
 use parking_lot::Mutex;
@@ -53,6 +55,8 @@ pub struct ClusterWideState {
     /// this client's own connection. That is recorded in `disconnects_requester`, and done after the reply is sent.
     requester: AtomicU64,
     disconnects_requester: AtomicBool,
+    /// The names of the users that an earlier cluster has set on this node. They stay only while the node is alone.
+    leftover_users: Mutex<BTreeSet<Bytes>>,
     /// The state that keeps this node's function libraries in sync with the cluster's.
     functions: functions::LibrarySync,
     /// The time at which this node last learned that a node has left.

@@ -396,6 +396,56 @@ fn a_node_that_joins_ends_the_logins_that_the_cluster_does_not_accept() -> Resul
 }
 
 #[test]
+fn a_node_that_joins_keeps_only_the_users_of_its_files() -> Result<()> {
+    let mut nodes = Cluster::without_slots(2, DIRECTIVES)?;
+    let file = nodes.data_dir(1).join("users.acl");
+    std::fs::write(&file, "user filed on >pw +ping\n")?;
+    nodes.set_at_next_start(1, "aclfile", &file.to_string_lossy());
+    nodes.terminate(1)?;
+    nodes.restart_node(1)?;
+    let (member, newcomer) = (&Cluster::one_owner(1, &[])?[0], &nodes[1]);
+    newcomer.ok("ACL SETUSER saved on >pw +ping")?;
+    newcomer.ok("ACL SAVE")?;
+    newcomer.ok("ACL SETUSER earlier on >pw +ping")?;
+    newcomer.ok("CLUSTER RESET")?;
+    logged_in(newcomer.connect()?, "earlier")?;
+    newcomer.ok("ACL SETUSER outside on >pw +ping")?;
+    newcomer.ok("ACL SETUSER filed >added")?;
+    let (mut outside, mut added) = (logged_in(newcomer.connect()?, "outside")?, newcomer.connect()?);
+    added.text(&["AUTH", "filed", "added"])?;
+    let mut filed = logged_in(newcomer.connect()?, "filed")?;
+    newcomer.meet(member)?;
+    // This user shows that the node has applied the cluster's state.
+    member.ok(CREATE_APP)?;
+    wait_until("the node has the cluster's users", || {
+        Ok(logged_in(newcomer.connect()?, "app").is_ok())
+    })?;
+    for login in ["earlier pw", "outside pw", "filed added"] {
+        ensure_refused(&mut newcomer.connect()?, &format!("AUTH {login}"))?;
+    }
+    ensure_refused(&mut outside, "PING")?;
+    ensure_refused(&mut added, "PING")?;
+    ensure!(text(&mut filed, "PING")? == "+PONG");
+    logged_in(newcomer.connect()?, "saved").map(drop)
+}
+
+#[test]
+fn a_join_does_not_open_a_node_that_only_commands_have_closed() -> Result<()> {
+    let bus = ("cluster-bus-secret", "a-secret-for-the-bus");
+    let (member, newcomer) = (&Cluster::one_owner(1, &[bus])?[0], &Cluster::single(&[bus])?[0]);
+    member.ok(CREATE_APP)?;
+    newcomer.ok("ACL SETUSER boss on >pw ~* &* +@all")?;
+    let mut boss = logged_in(newcomer.connect()?, "boss")?;
+    ensure!(text(&mut boss, "ACL SETUSER default off")? == "+OK");
+    ensure!(text(&mut boss, &member.meet_command())? == "+OK");
+    wait_until("the node has the cluster's users", || {
+        Ok(newcomer.log().contains("These users are unknown to the cluster"))
+    })?;
+    ensure!(text(&mut boss, "PING")? == "+PONG");
+    ensure_refused(&mut newcomer.connect()?, "PING")
+}
+
+#[test]
 fn a_confirmed_password_survives_the_crash_of_all_nodes() -> Result<()> {
     // The periodic write of the commit index is rare with this failover time.
     let directives = [("cluster-failover-time", "5000")];

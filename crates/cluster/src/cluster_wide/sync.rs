@@ -30,6 +30,9 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
             &now.state.acl,
             has_joined,
         );
+        if now.state.nodes.len() > 1 {
+            users::discard_leftovers(&cluster.engine, &cluster.cluster_wide, &now.state.acl);
+        }
         rights::note_departures(cluster, before.map(|view| &**view), now);
         if let Some(search) = cluster.search.get() {
             search.install(now);

@@ -33,18 +33,44 @@ pub(super) fn follow(
             set(engine, cluster_wide, name, rules, has_joined);
         }
     }
-    let left: Vec<_> = before
+    let left = before
         .into_iter()
         .flatten()
         .filter(|(name, rules)| !is_deleted_user(rules) && !now.contains_key(*name))
-        .map(|(name, _)| String::from_utf8_lossy(name))
-        .collect();
-    if !left.is_empty() {
-        // This node has joined a cluster that does not know these users. Keep them, because they may still be needed.
-        tracing::warn!(
-            "These users are unknown to the cluster and exist only on this node until it restarts: {}",
-            left.join(", ")
+        .map(|(name, _)| name.clone());
+    cluster_wide.leftover_users.lock().extend(left);
+}
+
+/// Undoes what earlier clusters did to the users that `now` lacks, as a restart would. The other nodes do not show these
+/// logins. Call this only if the cluster has other nodes, because a node that is alone may need them.
+pub(super) fn discard_leftovers(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, now: &Table) {
+    let mut names = std::mem::take(&mut *cluster_wide.leftover_users.lock());
+    names.retain(|name| !now.contains_key(name));
+    if names.is_empty() {
+        return;
+    }
+    let list = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
+    let stated = |name: &[u8]| engine.acl.configured.stated(name, &defaults(&engine.config));
+    // Resetting `default` would open this node, and removing only the others could lock out its administrator.
+    if names.contains(&b"default"[..])
+        && stated(b"default").is_some_and(|user| user.is_open())
+        && !engine.acl.is_open_to_administer()
+    {
+        tracing::error!(
+            "These users are unknown to the cluster: {list}. This node keeps them until it restarts, because it would be \
+             open without them. Run ACL SETUSER NAME here to give a user to all nodes, or ACL DELUSER NAME"
         );
+        return;
+    }
+    tracing::warn!(
+        "These users were set outside this cluster: {list}. They are removed, or reset to what this node's files state. \
+         Run ACL SETUSER to set them on all nodes"
+    );
+    for name in &names {
+        match stated(name) {
+            Some(user) if engine.acl.users.get(name).is_some() => put(engine, cluster_wide, name, user, true),
+            Some(_) | None => remove(engine, cluster_wide, name),
+        }
     }
 }
 
@@ -63,7 +89,6 @@ pub(super) fn reapply(
 }
 
 fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8], has_joined: bool) {
-    let users = &engine.acl.users;
     let mut user = acl::user_from_rules(name, stored_user::current_rules(rules), &defaults(&engine.config))
         .unwrap_or_else(|error| {
             // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
@@ -75,6 +100,11 @@ fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules
     if let Some(configured) = engine.acl.configured.protected(name) {
         keep_protected(&String::from_utf8_lossy(name), &mut user, rules, &configured);
     }
+    put(engine, cluster_wide, name, user, has_joined);
+}
+
+fn put(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], user: User, has_joined: bool) {
+    let users = &engine.acl.users;
     let old = users.get(name).map(|account| account.user());
     if old.as_deref() == Some(&user) {
         return;

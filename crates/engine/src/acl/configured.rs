@@ -1,20 +1,24 @@
 //! Remembers the users that this node's own configuration protects with a password, or turns off. The state of a cluster
-//! replaces the node's users, but must not open these or ignore their passwords (ADR 0021).
+//! replaces the node's users, but must not open these or ignore their passwords (ADR 0021). Also remembers all users as
+//! the node's files state them, to tell them from those of an earlier cluster.
 //!
 //! Must not know: the cluster state, when it is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use holdfast_acl::{Defaults, PasswordHash, User};
+use holdfast_acl::{Account, Defaults, PasswordHash, User};
 use parking_lot::Mutex;
 
-/// The protected users of `requirepass`, the `user` lines and the ACL file.
+/// The users of `requirepass`, the `user` lines and the ACL file.
 #[derive(Debug, Default)]
 pub struct ConfiguredUsers(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
     protected: BTreeMap<Vec<u8>, User>,
+    /// All users as they were last loaded from the node's files, or saved to them.
+    stated: BTreeMap<Vec<u8>, User>,
     /// The names that have changed since the last [`ConfiguredUsers::take_changed`].
     changed: BTreeSet<Vec<u8>>,
 }
@@ -23,6 +27,19 @@ impl ConfiguredUsers {
     /// Returns the user as it is configured, or `None` if it is open or not configured.
     pub fn protected(&self, name: &[u8]) -> Option<User> {
         self.0.lock().protected.get(name).cloned()
+    }
+
+    /// Returns the user as the node's files and `requirepass` state it, or `None` if they do not have it.
+    pub fn stated(&self, name: &[u8], defaults: &Defaults<'_>) -> Option<User> {
+        let stated = self.0.lock().stated.get(name).cloned();
+        stated.or_else(|| (name == b"default").then(|| User::unlimited(defaults)))
+    }
+
+    /// Records that ACL SAVE or CONFIG REWRITE has written `accounts` to the node's files.
+    pub fn note_saved(&self, accounts: &[Arc<Account>]) {
+        let entry = |account: &Arc<Account>| (account.name().to_vec(), User::clone(&account.user()));
+        let stated = accounts.iter().map(entry).collect();
+        self.0.lock().stated = stated;
     }
 
     /// Returns the user as it is configured, if that admits a client's login. `current` is the user in effect. Unless the password
@@ -53,16 +70,30 @@ impl ConfiguredUsers {
 
     /// Records all users of the configuration, at startup or after ACL LOAD.
     pub fn replace_all(&self, users: impl Iterator<Item = (Vec<u8>, User)>) {
-        let Table { protected, changed } = &mut *self.0.lock();
+        let Table {
+            protected,
+            stated,
+            changed,
+        } = &mut *self.0.lock();
+        *stated = users.collect();
         changed.extend(std::mem::take(protected).into_keys());
-        protected.extend(users.filter(|(_, user)| !user.is_open()));
+        protected.clone_from(stated);
+        protected.retain(|_, user| !user.is_open());
         changed.extend(protected.keys().cloned());
     }
 
     /// Records a new value of `requirepass`. An empty password means that none is required.
     pub fn set_default_password(&self, password: &[u8], defaults: &Defaults<'_>) {
-        let Table { protected, changed } = &mut *self.0.lock();
+        let Table {
+            protected,
+            stated,
+            changed,
+        } = &mut *self.0.lock();
         let name = b"default".to_vec();
+        stated
+            .entry(name.clone())
+            .or_insert_with(|| User::unlimited(defaults))
+            .set_password(password);
         let mut user = protected
             .remove(&name)
             .unwrap_or_else(|| User::unlimited(defaults));
@@ -76,7 +107,9 @@ impl ConfiguredUsers {
     /// Applies `rules` to the configured user if they turn it on or open it. Call this after ACL SETUSER on this node,
     /// because that command overrides the node's configuration, as it does in Redis.
     pub fn note_rules(&self, name: &[u8], rules: &[Vec<u8>], defaults: &Defaults<'_>) {
-        let Table { protected, changed } = &mut *self.0.lock();
+        let Table {
+            protected, changed, ..
+        } = &mut *self.0.lock();
         let Some(mut user) = protected.get(name).cloned() else {
             return;
         };

@@ -154,7 +154,9 @@ pub fn save(engine: &Engine) -> Result<(), String> {
         tracing::warn!(path = %path.display(), %error, "Saving ACL file");
         "There was an error trying to save the ACLs. Please check the server logs for more information"
             .to_owned()
-    })
+    })?;
+    engine.acl.configured.note_saved(&accounts);
+    Ok(())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

@@ -214,6 +214,10 @@ fn rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         .config
         .rewrite(users.as_ref())
         .map_err(ServerError::new)?;
+    if users.is_some() {
+        let acl = &server.engine.acl;
+        acl.configured.note_saved(&acl.users.all());
+    }
     tracing::info!("CONFIG REWRITE executed with success.");
     call.ok()
 }
