@@ -62,8 +62,10 @@ pub const MAX_NODES: usize = 2000;
 /// Maximum size, in bytes, of one user's rules, one library, one setting, or the search definitions that one log entry
 /// sets.
 pub const MAX_BLOB_BYTES: usize = 16 << 20;
-/// Maximum number of users, of libraries, of settings and of definitions. Each kind is counted separately.
+/// Maximum number of libraries, of settings and of definitions. Each kind is counted separately.
 pub const MAX_BLOBS: usize = 10_000;
+/// Maximum number of users, including deleted ones.
+pub const MAX_USER_NAMES: usize = 100_000;
 /// Maximum total size of all search definitions, in bytes.
 pub const MAX_DEFINITIONS_BYTES: usize = 64 << 20;
 /// Maximum total size of all users, libraries, settings and search definitions, in bytes. A snapshot of the state must

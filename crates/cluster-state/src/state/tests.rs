@@ -454,24 +454,22 @@ proptest! {
 }
 
 #[test]
-fn deleted_users_are_remembered_until_others_need_the_room() {
+fn deleted_users_are_never_forgotten() {
     let mut state = cluster();
     let acl = |name: String, rules: &'static str| ClusterEntry::Acl {
         user: name.into_bytes().into(),
         rules: Some(bytes::Bytes::from_static(rules.as_bytes())),
     };
     apply(&mut state, &acl("gone".into(), "")).unwrap();
-    // The function `apply` would copy and check the whole state for each user.
-    for n in 1..MAX_BLOBS {
-        let entry = acl(format!("user{n}"), "on");
-        state.apply(state.index + 1, &entry).unwrap();
-    }
+    let others = (2..MAX_USER_NAMES).map(|n| (format!("user{n}").into(), Bytes::new()));
+    state.acl.extend(others);
+    // The function `apply` would copy and check the whole state.
+    let mut set = |name: &str, rules| state.apply(state.index + 1, &acl(name.into(), rules));
+    set("last", "on").unwrap();
+    assert!(matches!(set("more", "on"), Err(Rejected::Limit(_))));
+    set("last", "").unwrap();
+    set("user2", "on").unwrap();
     assert!(state.acl.contains_key(&b"gone"[..]));
-    apply(&mut state, &acl("last".into(), "on")).unwrap();
-    assert!(!state.acl.contains_key(&b"gone"[..]) && state.acl.contains_key(&b"last"[..]));
-    let full = apply(&mut state, &acl("more".into(), "on"));
-    assert_eq!(full, Err(Rejected::Limit("entries of the cluster")));
-    apply(&mut state, &acl("last".into(), "on nopass")).unwrap();
 }
 
 #[test]

@@ -6,9 +6,11 @@ use bytes::Bytes;
 
 use super::{ClusterChange, ClusterEntry, ClusterState, Outcome, Rejected};
 use crate::state::patch::{self, Piece};
-use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES, is_deleted_user};
+use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES, MAX_USER_NAMES};
 
 static DEFAULT_USER: Bytes = Bytes::from_static(b"default");
+/// The maximum number of libraries or settings, and the error text for exceeding it.
+const BLOB_LIMIT: (usize, &str) = (MAX_BLOBS, "entries of the cluster");
 
 impl ClusterState {
     /// Returns the total size of the users, libraries, settings and definitions, in bytes.
@@ -93,14 +95,13 @@ impl ClusterState {
     }
 
     pub(super) fn set_acl(&mut self, user: &Bytes, rules: Option<&Bytes>) -> Outcome {
-        if self.acl.len() >= MAX_BLOBS && rules.is_some() && !self.acl.contains_key(user) {
-            // Make room for the new user by dropping the record of a deleted user.
-            let deleted = self.acl.iter().find(|(_, rules)| is_deleted_user(rules));
-            if let Some(name) = deleted.map(|(name, _)| name.clone()) {
-                self.acl.remove(&name);
-            }
-        }
-        let changed = set(&mut self.acl, user, rules)?;
+        // The record of a deleted user is never dropped, because the user could then return from a node's files.
+        let limit = (
+            MAX_USER_NAMES,
+            "the cluster has 100,000 user names, including deleted ones. Use the name of a deleted user again. To change \
+             a user that only files define, edit them and restart their nodes",
+        );
+        let changed = set(&mut self.acl, user, rules, limit)?;
         Ok(if changed {
             vec![ClusterChange::Acl(user.clone())]
         } else {
@@ -111,7 +112,7 @@ impl ClusterState {
     /// Sets or deletes a function library. After the cluster's first library change, nodes use only the libraries in
     /// the cluster state. They drop any other libraries that they loaded from their own files.
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
-        set(&mut self.functions, library, code)?;
+        set(&mut self.functions, library, code, BLOB_LIMIT)?;
         self.functions_index = index;
         Ok(vec![ClusterChange::Functions])
     }
@@ -138,7 +139,7 @@ impl ClusterState {
     ) -> Outcome {
         let (mut settings, mut changes) = (self.settings.clone(), Vec::new());
         for (name, value) in values {
-            if set(&mut settings, name, Some(value))? {
+            if set(&mut settings, name, Some(value), BLOB_LIMIT)? {
                 changes.push(ClusterChange::Setting(name.clone()));
             }
         }
@@ -190,6 +191,7 @@ fn set<K: Ord + Clone + AsRef<[u8]>>(
     map: &mut BTreeMap<K, Bytes>,
     name: &K,
     value: Option<&Bytes>,
+    (max_len, refusal): (usize, &'static str),
 ) -> Result<bool, Rejected> {
     let Some(value) = value else {
         return Ok(map.remove(name).is_some());
@@ -197,8 +199,8 @@ fn set<K: Ord + Clone + AsRef<[u8]>>(
     if name.as_ref().len() + value.len() > MAX_BLOB_BYTES {
         return Err(Rejected::Limit("bytes of a value"));
     }
-    if !map.contains_key(name) && map.len() >= MAX_BLOBS {
-        return Err(Rejected::Limit("entries of the cluster"));
+    if !map.contains_key(name) && map.len() >= max_len {
+        return Err(Rejected::Limit(refusal));
     }
     Ok(map.insert(name.clone(), value.clone()).as_ref() != Some(value))
 }
