@@ -97,10 +97,10 @@ impl User {
             .any(|selector| selector.has(id) || !selector.first_args(id).is_empty())
     }
 
-    /// Returns `true` if a key pattern lets the user read `key`.
-    pub fn may_read_key(&self, key: &[u8]) -> bool {
+    /// Returns `true` if a key pattern lets the user read `key` in database `db`.
+    pub fn may_read_key(&self, db: u32, key: &[u8]) -> bool {
         self.selectors()
-            .any(|selector| selector.allows_key(key, KeyFlags::ACCESS))
+            .any(|selector| selector.allows_database(db) && selector.allows_key(key, KeyFlags::ACCESS))
     }
 
     /// Returns `true` if the user may subscribe to the channel.

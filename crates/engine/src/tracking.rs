@@ -28,7 +28,7 @@ use holdfast_storage::effects::DatabaseChange;
 
 use crate::changes::{ChangeContext, ChangeListener, KeyInterest};
 use crate::client::{Client, Clients, flag};
-use prefixes::Prefixes;
+use prefixes::{ChangedKeys, Prefixes};
 use table::TrackingTable;
 
 pub use prefixes::Collision;
@@ -291,16 +291,18 @@ fn notify_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
 }
 
 /// Sends an invalidation for those of `keys` that the client's user may read, because a key's name can be a secret.
-fn broadcast(clients: &Clients, client: &Client, keys: &[&[u8]]) {
+fn broadcast(clients: &Clients, client: &Client, keys: &ChangedKeys<'_>) {
     let Some(account) = client.account().filter(|account| !account.is_unrestricted()) else {
-        return send(clients, client, Some(keys));
+        return send(clients, client, Some(&keys.names));
     };
     let user = account.user();
-    let readable: Vec<&[u8]> = keys
+    let mut readable: Vec<&[u8]> = keys
+        .with_databases
         .iter()
-        .copied()
-        .filter(|key| user.may_read_key(key))
+        .filter(|(name, db)| user.may_read_key(*db, name))
+        .map(|(name, _)| *name)
         .collect();
+    readable.dedup();
     if !readable.is_empty() {
         send(clients, client, Some(&readable));
     }

@@ -461,3 +461,26 @@ fn a_confirmed_password_survives_the_crash_of_all_nodes() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn commands_for_the_keys_of_a_slot_need_all_databases() -> Result<()> {
+    let nodes = Cluster::one_owner(1, &[("cluster-databases", "2")])?;
+    nodes[0].ok("ACL SETUSER app on >pw ~* +@all db=0")?;
+    let mut app = logged_in(nodes[0].connect()?, "app")?;
+    for line in [
+        "CLUSTER FLUSHSLOT 1",
+        "TRIMSLOTS RANGES 1 1 1",
+        "CLUSTER MIGRATESLOTS SLOTSRANGE 1 1 NODE other",
+        "CLUSTER CANCELSLOTMIGRATIONS",
+        "CLUSTER MIGRATION IMPORT 1 1",
+    ] {
+        let reply = text(&mut app, line)?;
+        ensure!(
+            reply == "-NOPERM No permissions to access database",
+            "{line}: {reply}"
+        );
+    }
+    nodes[0].ok("ACL SETUSER app alldbs")?;
+    ensure!(text(&mut app, "CLUSTER FLUSHSLOT 1")? == "+OK");
+    Ok(())
+}

@@ -29,10 +29,12 @@ fn an_acl_file_does_not_remove_requirepass() -> Result<()> {
 fn broadcast_tracking_names_only_keys_that_the_user_may_read() -> Result<()> {
     let server = Server::subject()?;
     let (mut writer, mut reader) = (server.connect()?, server.connect()?);
-    writer.command("ACL SETUSER app on >pw +@all ~own:* %W~written:*")?;
+    writer.command("ACL SETUSER app on >pw +@all ~own:* %W~written:* db=0 (+@all ~secret:* db=2)")?;
     reader.command("HELLO 3 AUTH app pw")?;
     ensure!(text(&mut reader, "CLIENT TRACKING ON BCAST")? == "+OK");
-    writer.command("SET secret:1 v")?;
+    for line in ["SELECT 1", "SET own:secret v", "SELECT 0", "SET secret:1 v"] {
+        writer.command(line)?;
+    }
     writer.command("MSET secret:2 v written:1 v own:1 v")?;
     let message = format!("{:?}", reader.receive()?);
     ensure!(

@@ -30,6 +30,15 @@ struct Index {
     lengths: BTreeMap<usize, usize>,
 }
 
+/// The changed keys that start with one prefix.
+#[derive(Debug)]
+pub struct ChangedKeys<'k> {
+    /// The distinct names, sorted.
+    pub names: Vec<&'k [u8]>,
+    /// Each name with each database in which it has changed.
+    pub with_databases: BTreeSet<(&'k [u8], u32)>,
+}
+
 /// The tracked prefixes and their clients.
 #[derive(Debug, Default)]
 pub struct Prefixes {
@@ -134,21 +143,30 @@ impl Prefixes {
 
     /// Calls `notify` once for each pair of a matching prefix and a client that tracks it. `notify` receives the keys
     /// that start with the prefix. Prefixes and keys are in sorted order.
-    pub fn each_group(&self, keys: &[(u32, Box<[u8]>)], mut notify: impl FnMut(&Arc<Client>, &[&[u8]])) {
+    pub fn each_group(
+        &self,
+        keys: &[(u32, Box<[u8]>)],
+        mut notify: impl FnMut(&Arc<Client>, &ChangedKeys<'_>),
+    ) {
         if self.count() == 0 {
             return;
         }
         let index = self.index.read();
-        let mut groups: BTreeMap<&[u8], BTreeSet<&[u8]>> = BTreeMap::new();
-        for (_, key) in keys {
+        let mut groups: BTreeMap<&[u8], BTreeSet<(&[u8], u32)>> = BTreeMap::new();
+        for (db, key) in keys {
             for &length in index.lengths.keys().take_while(|&&length| length <= key.len()) {
                 if let Some((prefix, _)) = index.clients.get_key_value(&key[..length]) {
-                    groups.entry(prefix).or_default().insert(key);
+                    groups.entry(prefix).or_default().insert((key, *db));
                 }
             }
         }
-        for (prefix, keys) in groups {
-            let keys: Vec<&[u8]> = keys.into_iter().collect();
+        for (prefix, with_databases) in groups {
+            let mut names: Vec<&[u8]> = with_databases.iter().map(|(name, _)| *name).collect();
+            names.dedup();
+            let keys = ChangedKeys {
+                names,
+                with_databases,
+            };
             for client in index.clients.get(prefix).into_iter().flat_map(BTreeMap::values) {
                 notify(client, &keys);
             }

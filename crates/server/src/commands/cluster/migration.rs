@@ -17,7 +17,7 @@ use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, Nod
 use holdfast_cluster_state::{MigrationId, SlotSet};
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, DatabaseArgs, Spec};
 use holdfast_resp::parse_i64;
 use rand::RngExt;
 
@@ -41,6 +41,7 @@ const CLUSTER_CANCELSLOTMIGRATIONS: ClusterCommand = ClusterCommand {
         name: "cluster|cancelslotmigrations",
         arity: 2,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
+        databases: DatabaseArgs::All,
         group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Cancels this node's outgoing slot migrations.",
@@ -71,6 +72,7 @@ const CLUSTER_MIGRATESLOTS: ClusterCommand = ClusterCommand {
         name: "cluster|migrateslots",
         arity: -4,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
+        databases: DatabaseArgs::All,
         group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Starts migrating hash slots and their keys to other nodes.",
@@ -99,6 +101,7 @@ const CLUSTER_MIGRATION: ClusterCommand = ClusterCommand {
         name: "cluster|migration",
         arity: -4,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
+        databases: DatabaseArgs::All,
         group: CommandGroup::Cluster,
         since: "8.4.0",
         summary: "Starts, cancels or reports on a migration of hash slots to this node.",

@@ -2,7 +2,7 @@
 
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, DatabaseArgs, Deprecated, Spec};
 
 use super::job::{ClusterCommand, changes, reads};
 use super::{admin, keys, setslot, show};
@@ -118,6 +118,7 @@ pub(super) const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: WRITE, ADMIN, NO_ASYNC_LOADING, ALL_STRIPES),
         acl: flags!(Acl: KEYSPACE),
+        databases: DatabaseArgs::All,
         group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Deletes this node's keys in a hash slot.",

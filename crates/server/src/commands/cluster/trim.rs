@@ -9,7 +9,7 @@ use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Scope, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, DatabaseArgs, Scope, Spec};
 use holdfast_engine::READONLY;
 use holdfast_engine::apply::Source;
 use holdfast_engine::routing::route::Redirect;
@@ -26,6 +26,7 @@ pub(super) const TRIMSLOTS: ServerCommand = ServerCommand {
         scope: Scope::OneNode,
         flags: flags!(Flags: WRITE, ALL_STRIPES, LOGGED),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
+        databases: DatabaseArgs::All,
         group: CommandGroup::Server,
         since: "8.4.0",
         summary: "Deletes the keys of hash slots that this node does not serve.",
