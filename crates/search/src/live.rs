@@ -46,6 +46,8 @@ pub struct LiveIndex {
     /// The number of leading fields for which an earlier version has completed a scan.
     earlier_complete_fields: usize,
     scanned_fields: usize,
+    /// True if this version or an earlier one has started a scan of existing keys.
+    has_scanned: bool,
     prefixes: PrefixTable<()>,
     reader: DocumentReader,
 }
@@ -98,6 +100,21 @@ impl LiveIndex {
             .is_some_and(|limit_s| idle_s >= limit_s)
     }
 
+    /// Returns `true` if the expiry of this TEMPORARY index may delete its keys, and warns otherwise. An index with
+    /// SKIPINITIALSCAN can come to cover the keys that it has skipped: by a scan, or in a cluster by a slot migration.
+    pub(crate) fn may_expire_keys(&self, is_in_cluster: bool) -> bool {
+        let may_cover_skipped =
+            self.definition.flags.skip_initial_scan && (self.has_scanned || is_in_cluster);
+        if may_cover_skipped {
+            tracing::warn!(
+                "Keeping the keys of temporary search index {}, because some may be older than the index, which has \
+                 SKIPINITIALSCAN",
+                self.definition.name
+            );
+        }
+        !may_cover_skipped
+    }
+
     /// Restarts the timer of a TEMPORARY index.
     pub fn reset_idle_time(&self) {
         if self.definition.idle_limit_s.is_some() {
@@ -127,7 +144,7 @@ impl LiveIndex {
         };
         let has_graphs =
             previous.is_none() && reason == BuildReason::Loaded && contents.documents().restore_from(graphs);
-        let build = next_build(engine, &record, previous, reason, has_graphs);
+        let (build, starts_scan) = next_build(engine, &record, previous, reason, has_graphs);
         if previous.is_some_and(|old| old.definition.fields.len() < definition.fields.len()) {
             contents.documents().extend(Arc::clone(&definition));
         }
@@ -142,6 +159,7 @@ impl LiveIndex {
             data_version,
             earlier_complete_fields: previous.map_or(0, Self::complete_fields),
             scanned_fields: record.scanned_fields,
+            has_scanned: starts_scan || previous.is_some_and(|old| old.has_scanned),
             reader,
         })
     }
@@ -199,21 +217,21 @@ pub(crate) fn find_entry<'l>(locked: &'l Locked<'_>, key: &[u8], hash: KeyHash) 
 }
 
 /// Returns the scan for a new version of an index. Reuses the scan of `previous` if no fields were added. If existing
-/// keys need no scan, the result is already complete.
+/// keys need no scan, the result is already complete. The flag is `true` if a new scan is needed.
 fn next_build(
     engine: &Engine,
     record: &IndexRecord,
     previous: Option<&LiveIndex>,
     reason: BuildReason,
     has_graphs: bool,
-) -> Arc<IndexBuild> {
+) -> (Arc<IndexBuild>, bool) {
     let (reason, scans) = match previous {
         None => (
             reason,
             reason == BuildReason::Loaded || !record.definition.flags.skip_initial_scan,
         ),
         Some(old) if old.definition.fields.len() == record.definition.fields.len() => {
-            return Arc::clone(&old.build);
+            return (Arc::clone(&old.build), false);
         }
         Some(old) if old.is_rebuilding() => (BuildReason::Loaded, true),
         // Restart an unfinished scan, because the old scan would write documents that lack the new fields.
@@ -223,10 +241,6 @@ fn next_build(
         ),
     };
     let stripes = if scans { engine.keyspace.stripe_count() } else { 0 };
-    Arc::new(IndexBuild::new(
-        reason,
-        stripes,
-        partition_count(engine),
-        has_graphs,
-    ))
+    let build = IndexBuild::new(reason, stripes, partition_count(engine), has_graphs);
+    (Arc::new(build), scans)
 }

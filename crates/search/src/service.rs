@@ -185,7 +185,12 @@ impl SearchService {
             return;
         };
         let (update, name) = (self.keeper.lock(), index.definition.name.as_bytes());
-        if index.is_dropped() || !execute::may_expire(w) {
+        // FT.ALTER may have replaced `index` with a version that scans existing keys.
+        let is_current = update
+            .current
+            .index_named(name)
+            .is_some_and(|current| Arc::ptr_eq(current, index));
+        if !is_current || !execute::may_expire(w) {
             return;
         }
         let outcome = CatalogChange::parse("ft.dropindex", &[name])
@@ -197,7 +202,9 @@ impl SearchService {
         update.install(outcome.entries, BuildReason::Created);
         w.notify_log();
         tracing::info!("Temporary search index {} has expired", index.definition.name);
-        self.delete_keys(Arc::clone(index), |_| {});
+        if index.may_expire_keys(false) {
+            self.delete_keys(Arc::clone(index), |_| {});
+        }
     }
 }
 

@@ -106,7 +106,7 @@ async fn drop_if_idle(
         let name = index.definition.name.as_bytes().to_vec();
         let operation = CatalogOperation::Drop {
             index: name.clone(),
-            deletes_keys: true,
+            deletes_keys: index.may_expire_keys(true),
         };
         let change = CatalogChange {
             operation,

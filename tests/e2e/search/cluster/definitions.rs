@@ -157,6 +157,20 @@ fn the_first_definitions_come_from_the_files() -> Result<()> {
 }
 
 #[test]
+fn an_expiry_keeps_a_skipped_key_that_a_migration_has_indexed() -> Result<()> {
+    let nodes = Cluster::one_owner(2, &[])?;
+    nodes[0].call(&["HSET", "{3560}old", "t", "sofa"])?;
+    nodes[0].ok("FT.CREATE idx TEMPORARY 3 SKIPINITIALSCAN SCHEMA t TEXT")?;
+    let migration = nodes.migrate(0, 1, 0, 0)?;
+    assert_eq!(nodes.wait_for_migration(0, &migration)?, "success");
+    wait_until("the index has expired", || {
+        Ok(!says(&nodes[1].call(&["FT._LIST"])?, "idx"))
+    })?;
+    assert_eq!(nodes[1].call(&["DBSIZE"])?, Reply::Integer(1));
+    Ok(())
+}
+
+#[test]
 fn an_index_stops_being_temporary_when_it_enters_or_leaves_a_cluster() -> Result<()> {
     let mut nodes = Cluster::single(&[("cluster-enabled", "no")])?;
     for (name, is_next_in_cluster) in [("entering", "yes"), ("leaving", "no")] {

@@ -166,6 +166,32 @@ fn only_indexed_keys_are_deleted_with_their_index() -> Result<()> {
 }
 
 #[test]
+fn an_expiry_never_deletes_the_keys_that_an_index_has_skipped() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let options = Options::new().dir(dir.path());
+    let (server, mut client) = start(options.clone())?;
+    let create = |name: &str| {
+        format!(
+            "HSET {name}:old t red; FT.CREATE {name} PREFIX 1 {name}: TEMPORARY 2 SKIPINITIALSCAN SCHEMA t TEXT; \
+             HSET {name}:new t red"
+        )
+    };
+    run(&mut client, &format!("{}; SAVE", create("loaded")))?;
+    server.kill()?;
+    let (_server, mut client) = start(options)?;
+    run(
+        &mut client,
+        &format!("{}; FT.ALTER altered SCHEMA ADD g TAG", create("altered")),
+    )?;
+    run(&mut client, &create("plain"))?;
+    wait_until("all indexes have expired", || {
+        Ok(ask(&mut client, "FT._LIST")? + &ask(&mut client, "EXISTS plain:new")? == "0")
+    })?;
+    assert_eq!(ask(&mut client, "EXISTS loaded:old altered:old plain:old")?, "3");
+    Ok(())
+}
+
+#[test]
 fn an_unused_temporary_index_is_deleted_with_its_keys() -> Result<()> {
     let (primary, mut client) = start(Options::new())?;
     let (_replica, mut reader) = start_replica(&primary)?;
