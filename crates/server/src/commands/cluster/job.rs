@@ -80,6 +80,7 @@ pub type ClusterCommand = ServiceCommand<ClusterHandler>;
 pub struct ClusterHandler {
     run: Handler,
     changes_cluster: bool,
+    may_end_login: bool,
 }
 
 /// Declares the handler of a read-only subcommand.
@@ -87,6 +88,7 @@ pub const fn reads(run: Handler) -> Action<ClusterHandler> {
     Action::Server(ClusterHandler {
         run,
         changes_cluster: false,
+        may_end_login: false,
     })
 }
 
@@ -95,6 +97,17 @@ pub const fn changes(run: Handler) -> Action<ClusterHandler> {
     Action::Server(ClusterHandler {
         run,
         changes_cluster: true,
+        may_end_login: false,
+    })
+}
+
+/// Declares the handler of a subcommand that can make this node join another cluster. That cluster may not accept the
+/// client's login, but the client still gets its reply.
+pub const fn joins(run: Handler) -> Action<ClusterHandler> {
+    Action::Server(ClusterHandler {
+        run,
+        changes_cluster: true,
+        may_end_login: true,
     })
 }
 
@@ -123,8 +136,7 @@ pub fn run(call: &mut Call<'_, '_>, handler: ClusterHandler, args: Args<'_>) -> 
     let Some(pending) = (handler.run)(&mut ask)?.pending() else {
         return Ok(Flow::Continue);
     };
-    // The cluster that this node joins may not accept the login of the client, which must still learn the outcome.
-    if call.entry.spec.name == "cluster|meet" {
+    if handler.may_end_login {
         call.session.client.defer_logout();
     }
     let proto = call.session.proto;

@@ -4,7 +4,7 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
-use super::job::{ClusterCommand, changes, reads};
+use super::job::{ClusterCommand, changes, joins, reads};
 use super::{admin, show};
 
 /// The commands declared in this module.
@@ -136,7 +136,7 @@ const CLUSTER_MEET: ClusterCommand = ClusterCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: changes(admin::meet),
+    run: joins(admin::meet),
 };
 
 const CLUSTER_MYID: ClusterCommand = ClusterCommand {
