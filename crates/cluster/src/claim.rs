@@ -2,7 +2,8 @@
 //! claims such a slot if it is unassigned. If another node owns the slot, this node marks it as importing. The keys are
 //! then neither served nor lost, and `redis-cli --cluster fix` can find them.
 //!
-//! A new node with `cluster-seeds` may be a member that has lost its cluster file, so it first looks for its cluster.
+//! A new node with `cluster-seeds` may be a member that has lost its cluster file, so it first looks for its cluster. If
+//! its data files show that it was a member, it never assigns the first slot, because that would create a second cluster.
 //!
 //! Must not know: the format of files.
 
@@ -42,8 +43,15 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     if cluster.is_converting() {
         return;
     }
-    let must_ask_seeds = cluster.view().state.assigned() == 0 && obeys_seeds(cluster);
-    if keys > 0 && must_ask_seeds {
+    let is_new = cluster.view().state.assigned() == 0;
+    let must_ask_seeds = is_new && obeys_seeds(cluster);
+    if keys > 0 && is_new && was_member(cluster) {
+        tracing::warn!(
+            "This node has the keys of a cluster member, but its cluster-config-file knows no slots. It waits, because that \
+             cluster may still exist. Restore the file, or let the node join through cluster-seeds or CLUSTER MEET. To create \
+             a new cluster with these keys, use CLUSTER ADDSLOTSRANGE"
+        );
+    } else if keys > 0 && must_ask_seeds {
         tracing::warn!(
             "This node has keys but no slots, and looks for its cluster through cluster-seeds. If there is none, only the \
              first seed takes the slots of its keys. To create the cluster on another node, use CLUSTER ADDSLOTSRANGE"
@@ -62,13 +70,19 @@ fn obeys_seeds(cluster: &Cluster) -> bool {
     !cluster.engine.config.cluster_seeds().is_empty() && !cluster.plane().group().was_removed
 }
 
+/// Returns `true` if this node has started from the data files of a cluster member, and was not removed from its cluster.
+pub(crate) fn was_member(cluster: &Cluster) -> bool {
+    let is_from_cluster = cluster.persistence.loading.at_start.lock().is_from_cluster;
+    is_from_cluster && !cluster.plane().group().was_removed
+}
+
 /// Returns `true` if no slot is assigned yet, and this node has not founded its cluster or still looks for it.
 ///
 /// The assignment will come from an operator, from `cluster-initial-primaries` or from a Redis Cluster conversion. A
 /// node must not claim slots before then. Otherwise the cluster would count as already formed, and the other nodes
 /// would get no slots.
 fn is_undecided(cluster: &Cluster) -> bool {
-    let must_join = obeys_seeds(cluster) && cluster.plane().group().must_join;
+    let must_join = was_member(cluster) || obeys_seeds(cluster) && cluster.plane().group().must_join;
     let view = cluster.view();
     (must_join || !is_founder(cluster, &view)) && view.state.assigned() == 0
 }

@@ -13,7 +13,7 @@ use holdfast_base_threads::control;
 use holdfast_cluster_state::placement::plan;
 use holdfast_cluster_state::state::{ClusterEntry, Node};
 
-use crate::Cluster;
+use crate::{Cluster, claim};
 
 /// Forms the cluster if that is still needed and this node is the leader. Called once a second.
 pub fn form(cluster: &Arc<Cluster>) {
@@ -28,8 +28,9 @@ pub fn form(cluster: &Arc<Cluster>) {
     if cluster.plane().group().must_join || !cluster.seed_lookup.may_form(view.state.nodes.len()) {
         return;
     }
-    // The layout ignores keys, so the first seed claims their slots instead.
-    if cluster.plane().group().is_first_seed && !cluster.engine.keyspace.is_empty() {
+    // The layout ignores keys, so the first seed claims their slots instead. A former member waits for its cluster.
+    let defers_to_keys = cluster.plane().group().is_first_seed || claim::was_member(cluster);
+    if defers_to_keys && !cluster.engine.keyspace.is_empty() {
         return;
     }
     let is_present = |node: &Node| cluster.is_present(&view, node);

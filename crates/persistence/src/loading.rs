@@ -88,6 +88,8 @@ pub struct LoadedFiles {
     pub is_aof: bool,
     /// True if this server is outside a cluster, and has loaded an append-only file that a cluster node may have written.
     pub must_end_position: bool,
+    /// True if a member of a cluster has written the data, and no server outside a cluster has changed it since.
+    pub is_from_cluster: bool,
     /// The replication ID and offset of the data, if the files record them.
     pub position: Option<(ReplId, u64)>,
 }

@@ -376,6 +376,13 @@ fn id_to_record(persistence: &Persistence, offset: u64, is_aof_base: bool) -> Op
     (is_known || (routing.is_some() && offset > 0)).then(|| before_crash.unwrap_or(history.id_at(offset)))
 }
 
+/// Returns `true` if this server is a node of a cluster with slots, or is a node that has loaded the files of one.
+fn has_cluster_data(persistence: &Persistence) -> bool {
+    persistence.engine.routing.get().is_some_and(|routing| {
+        routing.view().state.assigned() > 0 || persistence.loading.at_start.lock().is_from_cluster
+    })
+}
+
 /// Writes everything that precedes the keys in a snapshot file. All stripes must be locked.
 pub fn begin_file(
     persistence: &Persistence,
@@ -425,6 +432,9 @@ pub fn begin_file(
     }
     file.aux("aof-base", if notes.aof_base { b"1" } else { b"0" });
     file.aux("holdfast-ver", VERSION.as_bytes());
+    if has_cluster_data(persistence) {
+        file.aux("holdfast-cluster", b"1");
+    }
     if notes.content == SnapshotContent::Nothing {
         return file;
     }

@@ -74,7 +74,9 @@ fn load_snapshot(replication: &Replication) -> Result<bool, StartError> {
     if !has_place && !engine.role.is_replica() {
         replication.primary.drop_backlog(replication);
     }
-    persistence.loading.at_start.lock().position = loaded.as_ref().and_then(Loaded::place);
+    let mut files = persistence.loading.at_start.lock();
+    files.position = loaded.as_ref().and_then(Loaded::place);
+    files.is_from_cluster = loaded.as_ref().is_some_and(|loaded| loaded.is_from_cluster);
     Ok(loaded.is_some())
 }
 

@@ -193,9 +193,11 @@ pub fn resume_aof(persistence: &Arc<Persistence>, mut dir: AofDir, end: AofEnd) 
     lost_writes::keep_snapshot(persistence)
         .map_err(|error| StartError::NewerSnapshot(saving::path(persistence), error))?;
     let is_standalone = persistence.engine.routing.get().is_none();
+    let may_be_from_cluster = end.is_from_cluster || end.position.is_some() || end.was_changed_outside;
     *persistence.loading.at_start.lock() = LoadedFiles {
         is_aof: !end.was_changed_outside,
-        must_end_position: is_standalone && (end.position.is_some() || end.was_changed_outside),
+        must_end_position: is_standalone && may_be_from_cluster,
+        is_from_cluster: end.is_from_cluster,
         position: end.place.map(|place| (place.id, place.offset)).or(end.position),
     };
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
@@ -247,6 +249,8 @@ pub struct AofEnd {
     position: Option<(ReplId, u64)>,
     /// True if a server outside a cluster has changed the data since the file last recorded a position.
     was_changed_outside: bool,
+    /// See [`LoadedFiles::is_from_cluster`].
+    is_from_cluster: bool,
 }
 
 /// Loads the base and incremental files of an AOF directory.
@@ -288,6 +292,7 @@ pub fn load_parts(
         last_annotation: None,
         position: None,
         was_changed_outside: false,
+        is_from_cluster: false,
     };
     let tier = &persistence.engine.cold.tier;
     let has_leftovers = tier.has_leftovers();
@@ -334,6 +339,7 @@ pub fn load_parts(
     // replicas, so their data may differ from this server's.
     let last_annotation = loader.last_annotation.take().filter(|_| loader.failed == 0);
     let (position, was_changed_outside) = (loader.position, loader.was_changed_outside);
+    let is_from_cluster = loader.is_from_cluster;
     drop(loader);
     tracing::info!(
         "DB loaded from append only file: {:.3} seconds",
@@ -347,6 +353,7 @@ pub fn load_parts(
         place,
         position,
         was_changed_outside,
+        is_from_cluster,
     })
 }
 
@@ -430,6 +437,8 @@ struct Loader<'a, 'k> {
     position: Option<(ReplId, u64)>,
     /// True if the last `#POSITION` line so far has ended the position.
     was_changed_outside: bool,
+    /// True if the last `#POSITION` line so far, or else the base, is that of a cluster node.
+    is_from_cluster: bool,
 }
 
 impl Loader<'_, '_> {
@@ -479,6 +488,7 @@ impl Loader<'_, '_> {
         loading::install_definitions(self.persistence, &mut loaded, Existing::Refuse).map_err(rdb)?;
         self.persistence.loading.note(&loaded);
         self.position = loaded.place();
+        self.is_from_cluster = loaded.is_from_cluster;
         // In an AOF from Redis 4 to 6, commands follow the RDB preamble in the same file.
         let rest = Cursor::new(loaded.rest).chain(file);
         self.load_commands(path, rest, loaded.bytes)
@@ -506,6 +516,7 @@ impl Loader<'_, '_> {
             {
                 self.position = position::read(mark).or(self.position);
                 self.was_changed_outside = position::is_none(mark);
+                self.is_from_cluster = !self.was_changed_outside;
             }
             if !more.map_err(|e| part_error(path, e))? {
                 break;

@@ -150,6 +150,8 @@ pub struct Loaded {
     pub repl_stream_db: Option<i32>,
     /// The `aof-base` aux field: true if this RDB is the base of an append-only file.
     pub aof_base: bool,
+    /// True if the RDB has the `holdfast-cluster` aux field, which says that the data belongs to a cluster.
+    pub is_from_cluster: bool,
     /// The loader may read past the end of the RDB. This field holds those extra bytes.
     pub rest: Vec<u8>,
 }
@@ -468,6 +470,7 @@ fn note(item: RdbItem, loaded: &mut Loaded, options: &LoadOptions, progress: &Lo
         b"repl-offset" => loaded.repl_offset = text.parse().ok(),
         b"repl-stream-db" => loaded.repl_stream_db = text.parse().ok(),
         b"aof-base" => loaded.aof_base = text != "0",
+        b"holdfast-cluster" => loaded.is_from_cluster = true,
         _ => {}
     }
 }

@@ -1,4 +1,4 @@
-//! Tests what a node with keys and `cluster-seeds` does when it starts without its cluster file, or after writes outside the cluster.
+//! Tests what a node with keys does when it starts without its cluster file, or after writes outside the cluster.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, have_settled};
@@ -38,11 +38,68 @@ fn a_node_that_has_lost_only_its_cluster_file_joins_through_its_seeds() -> Resul
     Ok(())
 }
 
+/// Starts a killed node, and checks that it waits for the cluster that has written its data files.
+fn restart_as_former_member(nodes: &mut Cluster, node: usize) -> Result<()> {
+    nodes.restart_node(node)?;
+    wait_until("the node has decided", || {
+        Ok(nodes[node].log().contains("keys of a cluster member")
+            || nodes.cluster_info(node, "cluster_slots_assigned")? != "0")
+    })?;
+    assert_eq!(nodes.cluster_info(node, "cluster_slots_assigned")?, "0");
+    ensure!(nodes[node].call(&["SET", "k", "w"])?.is_error());
+    Ok(())
+}
+
 #[test]
-fn the_first_seed_takes_the_slots_of_its_keys_if_no_cluster_runs() -> Result<()> {
+fn a_first_seed_that_has_lost_its_cluster_file_waits_for_the_other_seeds() -> Result<()> {
     let mut nodes = start_seeded_shard()?;
     (0..3).for_each(|node| nodes.kill(node));
     std::fs::remove_file(nodes.data_dir(0).join("nodes.conf"))?;
+    restart_as_former_member(&mut nodes, 0)?;
+    (1..3).try_for_each(|node| nodes.restart_node(node))?;
+    wait_for_info(&nodes[0], "cluster_known_nodes:4")?;
+    wait_until_set_aside(&nodes, 0, 1)
+}
+
+#[test]
+fn a_former_member_without_seeds_takes_slots_only_from_an_operator() -> Result<()> {
+    for (appendonly, preamble) in [("no", "yes"), ("yes", "yes"), ("yes", "no")] {
+        let mut nodes = Cluster::single(&[
+            ("appendonly", appendonly),
+            ("aof-use-rdb-preamble", preamble),
+            ("cluster-initial-primaries", "1"),
+            ("cluster-replicas-per-primary", "0"),
+        ])?;
+        wait_for_info(&nodes[0], "cluster_state:ok")?;
+        set(&nodes, "k", "v")?;
+        nodes[0].ok("SAVE")?;
+        nodes.kill(0);
+        std::fs::remove_file(nodes.data_dir(0).join("nodes.conf"))?;
+        restart_as_former_member(&mut nodes, 0)?;
+
+        // The files that the waiting node writes still belong to the cluster.
+        nodes[0].ok("SAVE")?;
+        nodes[0].call(&["BGREWRITEAOF"])?;
+        wait_until("the rewrite has ended", || {
+            let info = nodes[0].text(&["INFO", "persistence"])?;
+            Ok(info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0"))
+        })?;
+        nodes.kill(0);
+        restart_as_former_member(&mut nodes, 0)?;
+
+        nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+        wait_for_info(&nodes[0], "cluster_state:ok")?;
+        assert_eq!(nodes[0].text(&["GET", "k"])?, "v");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_first_seed_takes_the_slots_of_a_standalone_server_if_no_cluster_runs() -> Result<()> {
+    let mut nodes = start_seeded_shard()?;
+    (0..3).for_each(|node| nodes.kill(node));
+    std::fs::remove_file(nodes.data_dir(0).join("nodes.conf"))?;
+    set_outside_the_cluster(&nodes, 0, "k", "v")?;
     nodes.restart_node(0)?;
     wait_for_info(&nodes[0], "cluster_state:ok")?;
     assert_eq!(nodes[0].text(&["GET", "k"])?, "v");
@@ -81,6 +138,7 @@ fn the_first_seed_keeps_its_keys_if_new_nodes_start_with_it() -> Result<()> {
         std::fs::remove_dir_all(nodes.data_dir(node).join("appendonlydir"))?;
         nodes.restart_node(node)?;
     }
+    set_outside_the_cluster(&nodes, 0, "k", "v")?;
     // A layout would give the first seed only a third of the slots.
     nodes.set_at_next_start(0, "cluster-initial-primaries", "3");
     nodes.set_at_next_start(0, "cluster-replicas-per-primary", "0");
