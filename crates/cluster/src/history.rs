@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::election::DataSource;
-use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
+use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup, View};
 use holdfast_engine::routing::failover_time;
 use holdfast_persistence::lost_writes::{self, EARLIER_FILES};
 use holdfast_persistence::saving;
@@ -29,6 +29,8 @@ pub(crate) struct DataOrigin {
     in_memory: Mutex<Option<DataPosition>>,
     /// True once this replica has reached the offset at which its primary's history began.
     has_caught_up: AtomicBool,
+    /// True from a recovery from a lost majority until the next full sync. The lineage may lack what the lost voters had recorded.
+    has_seen_recovery: AtomicBool,
     /// The position of the data that was last saved because it has lost writes.
     saved: Mutex<Option<DataPosition>>,
     /// The epoch of the last promotion that this node left to others, and when it began to wait.
@@ -190,6 +192,13 @@ fn position((id, offset): (ReplId, u64)) -> DataPosition {
     }
 }
 
+/// Notes a recovery from a lost majority. Call this before the node follows the primary of `view`.
+pub(crate) fn on_view_change(cluster: &Cluster, before: &View, view: &View) {
+    if view.state.cluster == before.state.cluster && view.state.era > before.state.era {
+        cluster.origin.has_seen_recovery.store(true, Ordering::Release);
+    }
+}
+
 /// Saves this replica's data if it may hold acknowledged writes that the primary lacks. `incoming` is the primary's
 /// replication ID.
 ///
@@ -213,16 +222,31 @@ pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<()
     let is_unknown = matches!(source, DataSource::Snapshot | DataSource::AppendOnlyFile)
         && lineage.length(position).is_none()
         && !cluster.engine.keyspace.is_empty();
-    if !(lineage.has_lost_writes(position) || is_unknown) || *saved == Some(position) {
-        return Ok(());
+    // A recovery may have undone a failover, or a change of the in-sync set. Any write beyond the lineage may then be acknowledged.
+    let has_seen_recovery = cluster.origin.has_seen_recovery.load(Ordering::Acquire);
+    let end = exact_position(cluster, source, position);
+    let is_undone =
+        has_seen_recovery && lineage.length(end) != Some(end.offset) && !cluster.engine.keyspace.is_empty();
+    if (lineage.has_lost_writes(position) || is_unknown || is_undone) && *saved != Some(position) {
+        set_aside(
+            cluster,
+            "This node may have acknowledged writes that its primary lacks",
+        )
+        .map_err(explain_postponed_sync)?;
+        *saved = Some(position);
     }
-    set_aside(
-        cluster,
-        "This node may have acknowledged writes that its primary lacks",
-    )
-    .map_err(explain_postponed_sync)?;
-    *saved = Some(position);
+    if has_seen_recovery {
+        cluster.origin.has_seen_recovery.store(false, Ordering::Release);
+    }
     Ok(())
+}
+
+/// Returns the result of [`data`] under the data's own replication ID, even if the lineage knows only the previous one.
+fn exact_position(cluster: &Cluster, source: DataSource, reported: DataPosition) -> DataPosition {
+    match source == DataSource::Memory {
+        true => position((cluster.replication.history().id(), reported.offset)),
+        false => reported,
+    }
 }
 
 fn explain_postponed_sync(save_error: String) -> String {

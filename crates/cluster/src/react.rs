@@ -75,6 +75,7 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         note_departed(cluster, before, view);
         disconnect_if_left(&cluster.engine, before, view);
         obsolete::on_view_change(cluster, before, view);
+        history::on_view_change(cluster, before, view);
         if view.state.lossy_failovers > before.state.lossy_failovers {
             tracing::warn!(
                 "A failover may have lost acknowledged writes (cluster_lossy_failovers is now {}). See \"Failover\" in \

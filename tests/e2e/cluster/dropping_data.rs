@@ -4,7 +4,7 @@ mod seeds;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::number;
-use holdfast_tests::cluster::{Cluster, Node, have_settled, run_redis_cli, slot_of};
+use holdfast_tests::cluster::{Cluster, Formation, Node, Setup, have_settled, run_redis_cli, slot_of};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::{wait_for, wait_until};
@@ -801,6 +801,35 @@ fn a_primary_saves_its_keys_when_a_recovery_makes_it_a_replica_again() -> Result
     })?;
     assert_eq!(nodes[SOURCE].call(&["DBSIZE"])?, Reply::Integer(2));
     assert_eq!(saved_keys(&nodes, TARGET)?, Reply::Integer(1));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_primary_saves_its_writes_when_a_recovery_undoes_its_promotion() -> Result<()> {
+    let nodes =
+        Cluster::start(Setup::nodes(3, Formation::Met, &[("cluster-node-timeout", "3000")]).on_hosts())?;
+    nodes[SOURCE].ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+    nodes.wait_until_ok()?;
+    set(&nodes, "k", "v")?;
+    nodes.replicate(TARGET, SOURCE)?;
+    wait_for_info(&nodes[SOURCE], "cluster_in_sync_replicas:1")?;
+    wait_until("all have the state", || {
+        have_settled(&nodes, &["cluster_raft_voters:3"])
+    })?;
+    nodes.network()?.part(&[SOURCE], &[TARGET, 2]);
+    wait_until("the replica has taken over", || {
+        Ok(nodes[TARGET].ok("SET newer v").is_ok())
+    })?;
+    nodes[SOURCE].ok("CLUSTER FAILOVER TAKEOVER")?;
+    wait_until("the old primary serves again", || {
+        Ok(nodes[SOURCE].ok("SET k w").is_ok())
+    })?;
+    nodes.network()?.heal_all();
+    wait_until("the newer primary has synced", || {
+        Ok(nodes[TARGET].call(&["DBSIZE"])? == Reply::Integer(1))
+    })?;
+    assert_eq!(saved_keys(&nodes, TARGET)?, Reply::Integer(2));
     Ok(())
 }
 
