@@ -29,8 +29,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between the first assignment of a slot and this node's claims. An operator assigns slots to one node at a time.
 const ASSIGNMENT_GRACE_TIME: Duration = Duration::from_millis(500);
-/// Interval between checks whether a node that waits with its keys may claim their slots.
-const DECISION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs after this node has loaded its data. If a loaded key belongs to a slot without an owner, the node claims that
 /// slot. A replica claims no slots.
@@ -93,10 +91,9 @@ fn is_founder(cluster: &Cluster, view: &View) -> bool {
 }
 
 async fn wait_until_decided(cluster: &Arc<Cluster>) {
+    let changes = cluster.engine.waits.notifier(WaitReason::Cluster);
     loop {
-        while is_undecided(cluster) {
-            tokio::time::sleep(DECISION_POLL_INTERVAL).await;
-        }
+        changes.until(|| (!is_undecided(cluster)).then_some(())).await;
         tokio::time::sleep(ASSIGNMENT_GRACE_TIME).await;
         if !is_undecided(cluster) {
             return unclaimed(cluster).await;

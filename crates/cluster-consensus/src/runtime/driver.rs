@@ -158,7 +158,12 @@ impl Driver {
         } else if status.in_contact && status.leader.is_some() {
             self.shared.contact_at.store(monotonic_ms(), Ordering::Relaxed);
         }
-        *self.shared.status.lock() = status;
+        let founding = (status.must_join, status.is_first_seed);
+        let before = std::mem::replace(&mut *self.shared.status.lock(), status);
+        // These two can change without a new view or an event.
+        if founding != (before.must_join, before.is_first_seed) {
+            self.changed.notify();
+        }
     }
 
     /// Converts a command to an engine input.
