@@ -92,3 +92,50 @@ fn a_restart_is_reported_unless_the_write_was_synced() -> Result<()> {
         &[("WAITAOF 1 0 0", MAY_BE_LOST), ("WAITAOF 1 0 0", "*2 :1 :0")],
     )
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_or_script_confirms_no_write() -> Result<()> {
+    let mut cluster = start()?;
+    // One of the two entry nodes is promoted.
+    let mut clients = [
+        write_without_replicas(&cluster, 1)?,
+        write_without_replicas(&cluster, 2)?,
+    ];
+    let other = &mut cluster.connect_standalone(1)?;
+    cluster.kill(0);
+    expect(other, &[("SET b 1", "+OK"), ("WAIT 1 0", ":1")])?;
+    for client in &mut clients {
+        expect(
+            client,
+            &[
+                ("MULTI", "+OK"),
+                ("WAIT 1 0", "+QUEUED"),
+                ("EXEC", "*1 :0"),
+                ("EVAL return(redis.call('WAIT',1,0)) 0", ":0"),
+                ("WAIT 1 0", MAY_BE_LOST),
+            ],
+        )?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_or_script_over_shards_confirms_no_write() -> Result<()> {
+    let cluster = Cluster::start(Setup::standalone(3, 0).directive("appendonly", "yes"))?;
+    let script = "EVAL redis.call('GET',KEYS[2]);return(redis.call('WAITAOF',1,0,0)) 2 b a";
+    expect(
+        &mut cluster.connect_standalone(0)?,
+        &[
+            ("SET b 1", "+OK"),
+            ("WAITAOF 1 0 0", "*2 :1 :0"),
+            ("SET a 1", "+OK"),
+            (script, "*2 :0 :0"),
+            ("MULTI", "+OK"),
+            ("EXISTS b a", "+QUEUED"),
+            ("WAITAOF 1 0 0", "+QUEUED"),
+            ("EXEC", "*2 :2 *2 :0 :0"),
+        ],
+    )
+}

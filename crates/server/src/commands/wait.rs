@@ -130,7 +130,11 @@ fn wait_for(
     let engine = Arc::clone(&session.engine);
     // The writes of a running transaction or script reach the log only at its end.
     let transaction = call.w.command.transaction.as_ref();
-    let offset = match transaction.is_some_and(|transaction| transaction.count > 0) {
+    let has_unlogged_writes = transaction.is_some_and(|transaction| transaction.count > 0);
+    // On the standalone port, earlier writes may be on another shard, or lost with a former primary. The entry node checks
+    // that only for a command of its own.
+    let is_unchecked = session.is_standalone && call.locked.is_some();
+    let offset = match has_unlogged_writes || is_unchecked {
         true => u64::MAX,
         // The client's offset can be beyond the end of the log if, for example, a role change has reset the log.
         false => session.seen_to.min(engine.log.end_offset()),
