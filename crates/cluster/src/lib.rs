@@ -119,6 +119,8 @@ pub struct Cluster {
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that must acknowledge a write before the client gets its reply.
     pub in_sync: in_sync::watch::Watch,
+    /// Set before a primary answers a write with `replication-acks none`: this node, or one that it has heard of. Never reset.
+    pub has_skipped_acks: Arc<AtomicBool>,
     /// The history for CLUSTER EVENTS.
     events: Mutex<events::EventLog>,
     /// The origin of this node's data.
@@ -218,6 +220,7 @@ impl Cluster {
             slot_cursor: slots::SlotCursor::default(),
             departed: Mutex::default(),
             in_sync: in_sync::watch::Watch::default(),
+            has_skipped_acks: Arc::default(),
             events: Mutex::default(),
             origin: history::DataOrigin::default(),
             stall: Mutex::default(),

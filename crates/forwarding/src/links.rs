@@ -231,10 +231,16 @@ async fn connect(
     let (peer_ms, uptime_ms) = answer.map_err(io::Error::other)?;
     let local_ms = forwarding.engine.steady_ms();
     Ok((
-        Link::new(PeerClock { peer_ms, local_ms }),
+        new_link(forwarding, PeerClock { peer_ms, local_ms }),
         stream,
         local_ms.saturating_sub(uptime_ms),
     ))
+}
+
+/// Creates a link that spreads `has_skipped_acks`. An entry node therefore has that flag before it gets the reply to such a write,
+/// even if the write was part of a transaction that a third node coordinated.
+fn new_link(forwarding: &Forwarding, peer_clock: PeerClock) -> Arc<Link> {
+    Link::new(peer_clock, Arc::clone(&forwarding.cluster.has_skipped_acks))
 }
 
 /// Serves the links that arrive from now on, each in the least busy lane.
@@ -292,10 +298,13 @@ async fn answer_greeting(forwarding: &Forwarding, stream: &mut impl LinkStream) 
         .await?;
         return Err(io::ErrorKind::PermissionDenied.into());
     };
-    let link = Link::new(PeerClock {
-        peer_ms: greeting.clock_ms,
-        local_ms,
-    });
+    let link = new_link(
+        forwarding,
+        PeerClock {
+            peer_ms: greeting.clock_ms,
+            local_ms,
+        },
+    );
     let previous = {
         let mut inbound = forwarding.links.inbound.lock();
         inbound.retain(|_, link| link.strong_count() > 0);

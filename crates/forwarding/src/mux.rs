@@ -12,6 +12,8 @@
 //! Only one side opens channels. Both sides send their clock regularly, which also shows that they are alive. The
 //! other side also ends each write with a *stamp*, which describes its state at that moment.
 //!
+//! Each side has a *flag*. Once it is set, the link sets the peer's flag too, before it delivers any later frame.
+//!
 //! Must not know: what the channels carry, how the connection was made.
 
 use std::collections::HashMap;
@@ -19,6 +21,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -56,6 +59,8 @@ const CLOCK: u8 = 5;
 const NOTICE: u8 = 6;
 /// The content is the sender's [`Stamp`].
 const STAMP: u8 = 7;
+/// The sender's flag is set. There is no content.
+const FLAG: u8 = 8;
 
 /// Numbers that only their sender can interpret.
 pub(crate) type Stamp = [u64; 3];
@@ -75,6 +80,8 @@ struct LinkState {
     writers: Vec<Waker>,
     peer_clock: PeerClock,
     peer_stamp: Stamp,
+    flag: Arc<AtomicBool>,
+    has_sent_flag: bool,
     is_closed: bool,
     has_failed: bool,
 }
@@ -155,6 +162,10 @@ impl LinkState {
         if self.is_closed {
             return;
         }
+        if !self.has_sent_flag && self.flag.load(Ordering::Acquire) {
+            self.has_sent_flag = true;
+            write_frame(&mut self.output, FLAG, 0, &[]);
+        }
         write_frame(&mut self.output, kind, id, content);
         wake(&mut self.task);
     }
@@ -174,10 +185,11 @@ impl LinkState {
 }
 
 impl Link {
-    /// Creates a link. `peer_clock` is from the handshake.
-    pub(crate) fn new(peer_clock: PeerClock) -> Arc<Self> {
+    /// Creates a link. `peer_clock` is from the handshake. Several links may share `flag`.
+    pub(crate) fn new(peer_clock: PeerClock, flag: Arc<AtomicBool>) -> Arc<Self> {
         Arc::new(Self(Mutex::new(LinkState {
             peer_clock,
+            flag,
             ..LinkState::default()
         })))
     }
@@ -363,6 +375,7 @@ impl Link {
                     let numbers: [_; 3] = content.as_chunks().0.try_into().map_err(|_| invalid())?;
                     state.peer_stamp = numbers.map(u64::from_le_bytes);
                 }
+                (FLAG, _) => state.flag.store(true, Ordering::Release),
                 (DATA, Some(channel)) if channel.input.len() + len <= WINDOW_BYTES => {
                     channel.input.extend_from_slice(content);
                     wake(&mut channel.task);
@@ -565,7 +578,7 @@ mod tests {
     /// Returns the opening side of a link, and the channels that the other side accepts.
     fn connect() -> (Arc<Link>, mpsc::UnboundedReceiver<ChannelStream>) {
         let (near, far) = tokio::io::duplex(1000);
-        let (opener, acceptor) = (Link::new(PeerClock::default()), Link::new(PeerClock::default()));
+        let [opener, acceptor] = [(); 2].map(|()| Link::new(PeerClock::default(), Arc::default()));
         let (accepted, channels) = mpsc::unbounded_channel();
         let link = Arc::clone(&opener);
         tokio::spawn(async move { link.run(near, || 0, || None, |_, _| {}).await });
@@ -631,7 +644,7 @@ mod tests {
             frame(DATA, MAX_CONTENT_BYTES + 1),
             beyond_the_window,
         ] {
-            let link = Link::new(PeerClock::default());
+            let link = Link::new(PeerClock::default(), Arc::default());
             let _channel = link.open(b"");
             assert!(link.receive(&input, &|| 0, &mut |_, _| {}).is_err());
         }

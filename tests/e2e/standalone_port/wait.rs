@@ -139,3 +139,25 @@ fn a_transaction_or_script_over_shards_confirms_no_write() -> Result<()> {
         ],
     )
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_failure_is_reported_if_only_the_owner_did_not_wait_for_replicas() -> Result<()> {
+    let mut cluster = start()?;
+    cluster[0].ok("CONFIG SET replication-acks none")?;
+    cluster[0].ok("CONFIG SET replica-lag-max 600000")?;
+    // The setting is in effect once a write is answered without one of the replicas.
+    cluster.stop(2)?;
+    expect(&mut own_port(&cluster, 0)?, &[("SET b 1", "+OK")])?;
+    cluster.resume(2)?;
+    // One of the two entry nodes is promoted.
+    let mut clients = [cluster.connect_standalone(1)?, cluster.connect_standalone(2)?];
+    for client in &mut clients {
+        expect(client, &[("SET a 1", "+OK")])?;
+    }
+    cluster.kill(0);
+    for client in &mut clients {
+        expect(client, &[("WAIT 1 0", MAY_BE_LOST), ("WAIT 1 0", ":1")])?;
+    }
+    Ok(())
+}

@@ -10,6 +10,7 @@
 //! Must not know: how data is sent to replicas, which replies are waiting.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_cluster_state::NodeId;
@@ -337,6 +338,9 @@ impl Inner {
         }
         let config = &cluster.engine.config;
         self.holds_replies = config.replication_acks() == ReplicationAcks::InSync;
+        if !self.holds_replies {
+            cluster.has_skipped_acks.store(true, Ordering::Release);
+        }
         cluster
             .engine
             .gate

@@ -10,7 +10,6 @@ use std::task::Context;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
-use holdfast_config::ReplicationAcks;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark};
 use holdfast_storage::keyspace::StripeSet;
 
@@ -216,13 +215,6 @@ impl Session {
         }
         w.reply.clear();
         self.apply_reply_mode(w.reply.mark(), w);
-    }
-
-    /// Returns `false` if the client or this node's configuration lets writes be answered before the replicas have them.
-    #[inline]
-    pub fn waits_for_replicas(&self) -> bool {
-        !self.client.has_flag(flag::NO_REPLICATION_ACKS)
-            && self.engine.config.replication_acks() == ReplicationAcks::InSync
     }
 
     /// Makes the next WAIT wait for the whole log, because the client may have written through another session.

@@ -249,7 +249,7 @@ impl Entry {
                     && reads::is_candidate(session, entry, frame, view))
                 || (self.queue.ends_with_possible_batch() && self.may_join_batch(session, entry, frame, view))
         };
-        let reports_loss = is_wait(entry) && self.unconfirmed.has_failed_over(view);
+        let reports_loss = is_wait(entry) && self.unconfirmed.has_failed_over(&self.forwarding.cluster, view);
         // Admission checks the lease only for commands with keys.
         is_mine
             && !needs_watcher

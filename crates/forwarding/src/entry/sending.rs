@@ -167,7 +167,7 @@ impl Entry {
     fn may_confirm(&mut self, at: usize, session: &Session, view: &View) -> bool {
         let (guest, unconfirmed) = (&self.guests[at], &mut self.unconfirmed);
         let started_ms = links::peer_started_ms(&self.forwarding, guest.node, self.lane);
-        if unconfirmed.has_failed_over(view)
+        if unconfirmed.has_failed_over(&self.forwarding.cluster, view)
             || started_ms.is_some_and(|started_ms| unconfirmed.has_restarted(guest.group, started_ms, view))
         {
             *unconfirmed = Default::default();

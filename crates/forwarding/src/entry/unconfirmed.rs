@@ -5,9 +5,13 @@
 //!
 //! Must not know: links, the queue.
 
+use std::sync::atomic::Ordering;
+
+use holdfast_cluster::Cluster;
 use holdfast_cluster_state::NodeGroupId;
 use holdfast_cluster_state::state::View;
 use holdfast_commands::spec::{Flags, Scope};
+use holdfast_engine::client::flag;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::session::Session;
 use holdfast_resp::{RespValue, decode_value};
@@ -24,8 +28,10 @@ pub(super) struct UnconfirmedWrites {
     view_index: u64,
     /// The cluster's count at the first write.
     lossy_failovers: u64,
-    /// The cluster's count at the first write that did not wait for the replicas, if there is one.
-    unplanned_failovers: Option<u64>,
+    /// The cluster's count at the first write.
+    unplanned_failovers: u64,
+    /// The cluster's count of unplanned failovers at the first write with `CLIENT REPLICATION-ACKS none`, if there is one.
+    unplanned_at_opt_out: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -50,8 +56,8 @@ impl UnconfirmedWrites {
         if self.view_index != view.state.index {
             self.follow(view, session.engine.steady_ms());
         }
-        if !session.waits_for_replicas() {
-            self.unplanned_failovers
+        if session.client.has_flag(flag::NO_REPLICATION_ACKS) {
+            self.unplanned_at_opt_out
                 .get_or_insert(view.state.unplanned_failovers);
         }
     }
@@ -86,12 +92,14 @@ impl UnconfirmedWrites {
     }
 
     /// Returns `true` if a failover may have lost one of the writes.
-    pub(super) fn has_failed_over(&self, view: &View) -> bool {
+    pub(super) fn has_failed_over(&self, cluster: &Cluster, view: &View) -> bool {
+        let unplanned_before = match cluster.has_skipped_acks.load(Ordering::Acquire) {
+            true => Some(self.unplanned_failovers),
+            false => self.unplanned_at_opt_out,
+        };
         !self.primaries.is_empty()
             && (self.lossy_failovers != view.state.lossy_failovers
-                || self
-                    .unplanned_failovers
-                    .is_some_and(|count| count != view.state.unplanned_failovers))
+                || unplanned_before.is_some_and(|count| count != view.state.unplanned_failovers))
     }
 
     /// Returns `true` if the primary of `group`, whose process began at `started_ms`, has restarted since a write and kept its role.
@@ -108,7 +116,8 @@ impl UnconfirmedWrites {
     fn follow(&mut self, view: &View, now_ms: i64) {
         let state = &view.state;
         if self.primaries.is_empty() {
-            (self.lossy_failovers, self.unplanned_failovers) = (state.lossy_failovers, None);
+            self.lossy_failovers = state.lossy_failovers;
+            (self.unplanned_failovers, self.unplanned_at_opt_out) = (state.unplanned_failovers, None);
         }
         self.view_index = state.index;
         let groups = view.groups_with_keys().iter();
