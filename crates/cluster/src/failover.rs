@@ -67,9 +67,9 @@ pub struct ManualFailover {
     offer: Mutex<Option<u64>>,
     /// True while this replica is taking over at the request of its primary.
     accepts: AtomicBool,
-    /// True if a request was ignored because the replica is rebuilding search indexes.
+    /// True if a failover was deferred for the replica's search indexes, or for a MIGRATE during a shutdown.
     has_deferred: AtomicBool,
-    /// True if this primary is shutting down and can no longer wait for a replica's search indexes.
+    /// True if this primary is shutting down and can no longer defer the failover.
     is_urgent: AtomicBool,
 }
 
@@ -169,8 +169,8 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 
 /// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership and vote to other
 /// nodes. Blocks until all are transferred or `time` has passed. First waits up to `patience` for a replica that is
-/// rebuilding search indexes, or that still needs the only copy of the data. If no node can take over, the cluster
-/// replaces this node after it exits. Returns early if the shutdown is aborted.
+/// rebuilding search indexes or still needs the only copy of the data, and for a running MIGRATE. If no node can take
+/// over, the cluster replaces this node after it exits. Returns early if the shutdown is aborted.
 ///
 /// Returns `true` if a replica took over. That replica then has all the data.
 pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duration) -> bool {
@@ -206,7 +206,9 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
     let manual_failover = &cluster.manual_failover;
     let mut is_replaced = hand_over(until);
     if !is_replaced && manual_failover.has_deferred.load(Ordering::Relaxed) {
-        tracing::info!("Waiting for a replica to rebuild its search indexes before shutting down");
+        tracing::info!(
+            "Waiting for a replica to rebuild its search indexes, or for a running MIGRATE, before shutting down"
+        );
     }
     while !is_replaced && manual_failover.has_deferred.swap(false, Ordering::Relaxed) && !is_aborted(cluster)
     {
@@ -320,7 +322,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         if is_decided || has_given_up {
             if has_given_up {
                 tracing::warn!(
-                    "Manual failover: the replica stopped requesting it, so this node remains primary"
+                    "Manual failover: the replica stopped requesting it, so this node remains primary. The replica \
+                     may be behind, or a MIGRATE may be running here"
                 );
             }
             resume_writes(cluster, &mut running);
@@ -365,7 +368,7 @@ fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
 
 /// Blocks all further writes and returns `true` if the replica has the whole log. Returns `false` for a replica that is
 /// not replicating from this node, because its offset may refer to another primary's log, and while
-/// [`should_wait`] holds.
+/// the failover waits for replies or for MIGRATE.
 fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, failover: &ActiveFailover) -> bool {
     let mut all = cluster.engine.keyspace.lock(&StripeSet::All);
     // Changes to function libraries are logged without taking a stripe lock, so they must be blocked separately.
@@ -374,27 +377,45 @@ fn close_log_if_received(cluster: &Cluster, request: FailoverRequest, failover: 
     let follows =
         replica.is_some_and(|replica| replica.stage() == ReplicaStage::Online && !replica.client.is_killed());
     let has_all = follows && cluster.engine.log.end_offset() == request.offset;
-    let is_ready = has_all && !should_wait(cluster, failover, &mut all);
+    let is_ready = has_all
+        && !should_wait_for_replies(cluster, failover)
+        && !defer_for_migrate(cluster, failover, &mut all);
     if is_ready {
         failover.stop.close_log();
     }
     is_ready
 }
 
-/// Returns `true` if the failover should wait for one of these:
-/// - Replies still wait for replicas. The role change would close their connections.
-/// - MIGRATE is running. Its target would keep the copy of a key that a client has deleted here.
-///
-/// The wait leaves the failover half of its time. A shutdown does not wait: it has far less time, and closes the
-/// connections anyway.
-fn should_wait(cluster: &Cluster, failover: &ActiveFailover, all: &mut Locked<'_>) -> bool {
+/// Returns `true` if the failover should wait, because replies still wait for replicas. The role change would close
+/// their connections. The wait leaves the failover half of its time. A shutdown does not wait: it has far less time,
+/// and closes those connections anyway.
+fn should_wait_for_replies(cluster: &Cluster, failover: &ActiveFailover) -> bool {
     let engine = &cluster.engine;
     let log_end = engine.gate.depends_on(engine.log.last_change_offset());
     let confirmed = engine.gate.confirmed_by(GateSource::InSyncReplicas);
-    let awaits_replies = confirmed.is_some_and(|confirmed| confirmed < log_end);
-    (awaits_replies || all.each().any(|(_, stripe)| stripe.has_keys_in_transit()))
+    confirmed.is_some_and(|confirmed| confirmed < log_end)
         && engine.shutdown_elapsed().is_none()
-        && failover.started_at.elapsed() < engine.config.cluster_manual_failover_timeout() / 2
+        && is_in_first_half(cluster, failover)
+}
+
+/// Returns `true` if the failover must wait for a running MIGRATE. Its target would otherwise keep a copy, which returns
+/// when the key is deleted. The failover rather times out. Only a shutdown goes ahead in the end, because its exit would
+/// leave the same copy.
+fn defer_for_migrate(cluster: &Cluster, failover: &ActiveFailover, all: &mut Locked<'_>) -> bool {
+    if !all.each().any(|(_, stripe)| stripe.has_keys_in_transit()) {
+        return false;
+    }
+    if cluster.engine.shutdown_elapsed().is_none() {
+        return true;
+    }
+    let manual_failover = &cluster.manual_failover;
+    let has_time = is_in_first_half(cluster, failover) && !manual_failover.is_urgent.load(Ordering::Relaxed);
+    manual_failover.has_deferred.fetch_or(has_time, Ordering::Relaxed);
+    has_time
+}
+
+fn is_in_first_half(cluster: &Cluster, failover: &ActiveFailover) -> bool {
+    failover.started_at.elapsed() < cluster.engine.config.cluster_manual_failover_timeout() / 2
 }
 
 fn resume_writes(cluster: &Cluster, running: &mut Option<ActiveFailover>) {

@@ -709,3 +709,62 @@ fn planned_failover_waits_for_a_running_migrate() -> Result<()> {
     assert_eq!(nodes[1].call(&["DBSIZE"])?, Reply::Integer(0));
     Ok(())
 }
+
+/// Starts a primary and its replica. Returns them with the client and the target of a MIGRATE that has sent the key `k`.
+fn shard_with_key_in_transit(directives: &[(&str, &str)]) -> Result<(Cluster, Client, FakeTarget)> {
+    let nodes = Cluster::start(Setup::one_shard(1, directives))?;
+    let mut mover = nodes[0].connect()?;
+    assert_eq!(mover.command("SET k 1")?, Reply::ok());
+    wait_until("the replica has the key and is in sync", || {
+        Ok(nodes[1].call(&["DBSIZE"])? == Reply::Integer(1)
+            && nodes.cluster_info(0, "cluster_in_sync_replicas")? == "1")
+    })?;
+    let mut fake_target = begin_migrate(&mut mover, "KEYS k")?;
+    fake_target.answer("+OK")?;
+    assert_eq!(fake_target.command()?[1], "k");
+    Ok((nodes, mover, fake_target))
+}
+
+#[test]
+fn planned_failover_times_out_instead_of_interrupting_migrate() -> Result<()> {
+    let (nodes, mut mover, mut fake_target) =
+        shard_with_key_in_transit(&[("cluster-manual-failover-timeout", "500")])?;
+    let reply = text(&mut nodes[1].connect()?, "CLUSTER FAILOVER")?;
+    assert!(reply.contains("timed out"), "{reply}");
+    assert_eq!(text(&mut nodes[0].connect()?, "DEL k")?, ":1");
+    fake_target.answer("+OK")?;
+    fake_target.expect("ASKING", "+OK")?;
+    fake_target.expect("DEL k", ":1")?;
+    assert_eq!(mover.receive()?, Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn shutdown_waits_for_a_running_migrate() -> Result<()> {
+    let (nodes, _mover, mut fake_target) = shard_with_key_in_transit(&[
+        ("cluster-manual-failover-timeout", "600000"),
+        ("shutdown-timeout", "600"),
+    ])?;
+    let mut operator = nodes[0].connect()?;
+    operator.send(&["SHUTDOWN"])?;
+    let has_taken_over = || Ok(nodes[1].text(&["INFO", "replication"])?.contains("role:master"));
+    wait_until("the shutdown outlasts its usual time", || {
+        Ok(nodes[0].log().contains("for a running MIGRATE") || has_taken_over()?)
+    })?;
+    assert!(!has_taken_over()?);
+    fake_target.answer("+OK")?;
+    wait_until("the replica has taken over", has_taken_over)?;
+    assert_eq!(nodes[1].call(&["DBSIZE"])?, Reply::Integer(0));
+    Ok(())
+}
+
+#[test]
+fn shutdown_hands_over_although_migrate_is_stuck() -> Result<()> {
+    let (nodes, _mover, _fake_target) = shard_with_key_in_transit(&[("shutdown-timeout", "1")])?;
+    let mut operator = nodes[0].connect()?;
+    operator.send(&["SHUTDOWN"])?;
+    assert!(operator.receive().is_err());
+    let log = nodes[0].log();
+    assert!(log.contains("has caught up and is taking over"), "{log}");
+    Ok(())
+}
