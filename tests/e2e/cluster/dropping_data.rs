@@ -73,7 +73,16 @@ fn start_two_shards() -> Result<Cluster> {
 #[test]
 fn a_migration_needs_memory_on_the_replica_of_its_target() -> Result<()> {
     let nodes = start_two_shards()?;
+    // A source that has removed its replica needs only one copy on the target.
+    nodes[SOURCE].ok("CONFIG SET replica-lag-max 600000")?;
     overfill(&nodes, 3)?;
+    // No command shows the memory limit in the cluster state. The node announces it together with this flag.
+    for (value, is_shown) in [("yes", true), ("no", false)] {
+        nodes[3].ok(&format!("CONFIG SET cluster-replica-no-failover {value}"))?;
+        wait_until("the target knows the settings of its replica", || {
+            Ok(nodes[TARGET].text(&["CLUSTER", "NODES"])?.contains("nofailover") == is_shown)
+        })?;
+    }
     ensure_migration_lacks_memory(&nodes)
 }
 
