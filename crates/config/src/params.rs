@@ -406,6 +406,9 @@ table! {
     ClusterVoting, cluster_voting: ClusterVoting => Directive::new("cluster-voting", choice(), "auto",
         "When this node may be a Raft voter. `auto` prefers nodes with data. `as-primary` votes only as the primary \
          of slots. `witness` votes without data, and automatic formation gives it none.").identity();
+    ClusterWaiterPromiseTime, cluster_waiter_promise_ms: u64 =>
+        Directive::new("cluster-waiter-promise-time", uint64(1, INT_MAX), "1000",
+        "For tests: milliseconds for which writes wait for a blocked client that is about to take an element.").hidden();
     CommandlogLargeReplyMaxLen, commandlog_large_reply_max_len: usize =>
         Directive::new("commandlog-large-reply-max-len", count(0, LONG_MAX), "128",
         "Maximum large-reply entries in COMMANDLOG.");

@@ -13,8 +13,6 @@ mod promises;
 mod serve;
 mod wake;
 
-pub use promises::MAX_PROMISE_MS;
-
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

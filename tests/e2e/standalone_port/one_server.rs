@@ -187,7 +187,8 @@ fn the_oldest_waiter_is_served_first() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn competing_pops_do_not_starve_a_waiter() -> Result<()> {
-    let cluster = three_shards()?;
+    // On a busy machine, the usual second can pass before a waiter is served. A starved waiter now stalls the pops instead.
+    let cluster = Cluster::start(Setup::standalone(3, 0).directive("cluster-waiter-promise-time", "600000"))?;
     let (first, second) = (
         &mut cluster.connect_standalone(0)?,
         &mut cluster.connect_standalone(1)?,

@@ -4,7 +4,8 @@
 //! [probe](super::probe) has reported. Any other client may have to wait for a hold. Commands that write wait meanwhile,
 //! because they could take or destroy that element. Pushes do not, so that a queue can fill.
 //!
-//! Each time that a key's clients are served, its promise ends unless one of them still needs it.
+//! Each time that a key's clients are served, its promise ends unless one of them still needs it. It also ends after
+//! `cluster-waiter-promise-time`, because the waiter's node may have failed.
 //!
 //! Must not know: how a command waits.
 
@@ -18,9 +19,7 @@ use parking_lot::Mutex;
 
 use super::Key;
 use crate::registry::CommandEntry;
-
-/// A promise delays commands for at most this time, because the waiter's node may have failed.
-pub const MAX_PROMISE_MS: i64 = 1000;
+use crate::worker::Worker;
 
 /// The promised keys.
 #[derive(Debug, Default)]
@@ -46,16 +45,14 @@ impl Promises {
     }
 
     /// Promises a key, whose stripe must be locked.
-    pub(super) fn make(&self, key: &Key, steady_ms: i64) {
-        self.set(&mut self.keys.lock(), key, steady_ms + MAX_PROMISE_MS);
+    pub(super) fn make(&self, key: &Key, w: &Worker) {
+        self.set(&mut self.keys.lock(), key, deadline_ms(w));
     }
 
     /// Like [`Self::make`], but an existing promise keeps its deadline.
-    pub(super) fn confirm(&self, key: &Key, steady_ms: i64) {
+    pub(super) fn confirm(&self, key: &Key, w: &Worker) {
         let mut keys = self.keys.lock();
-        let until_ms = keys
-            .get(key)
-            .map_or(steady_ms + MAX_PROMISE_MS, |old| old.until_ms);
+        let until_ms = keys.get(key).map_or(deadline_ms(w), |old| old.until_ms);
         self.set(&mut keys, key, until_ms);
     }
 
@@ -105,4 +102,10 @@ impl Promises {
             .filter_map(|key| left_ms(frame.arg(key.index as usize)))
             .max()
     }
+}
+
+/// Returns the end of a promise that is made now, on the monotonic clock.
+fn deadline_ms(w: &Worker) -> i64 {
+    w.steady_ms
+        .saturating_add_unsigned(w.engine.config.cluster_waiter_promise_ms())
 }

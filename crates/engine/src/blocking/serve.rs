@@ -202,11 +202,11 @@ fn serve(
             }
             probe.has_reported.store(true, Ordering::Release);
             if waiter.entry.is(Flags::WRITE) {
-                engine.blocking.promises.make(key, w.steady_ms);
+                engine.blocking.promises.make(key, w);
             }
             (probe.report)();
         } else if waiter.entry.is(Flags::WRITE) {
-            engine.blocking.promises.confirm(key, w.steady_ms);
+            engine.blocking.promises.confirm(key, w);
         }
         // Leave the elements for this probe's command, unless it only reads them.
         return match waiter.entry.is(Flags::WRITE) {
@@ -225,7 +225,7 @@ fn serve(
         if let Some(wait) = denial.wait(&w.engine) {
             // The key is served again when the hold ends. A command that waits for the same hold could be faster.
             if wait.reason == WaitReason::Hold && waiter.entry.is(Flags::WRITE) {
-                engine.blocking.promises.make(key, w.steady_ms);
+                engine.blocking.promises.make(key, w);
             }
             return ServeOutcome::StillBlocked(None);
         }

@@ -17,7 +17,6 @@ use holdfast_cluster_state::state::View;
 use holdfast_cluster_transactions::{Failure, Mode};
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_commands::split::used_keys;
-use holdfast_engine::blocking::MAX_PROMISE_MS;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::receipts::PendingReceipt;
 use holdfast_engine::registry::{CommandEntry, Run};
@@ -104,7 +103,7 @@ pub(crate) async fn run(forwarding: &Arc<Forwarding>, mut job: Arc<Job>) -> Resu
             Err(Stop::Promised) => tokio::time::sleep(PROMISE_RETRY_INTERVAL).await,
             result => return result,
         }
-        if job.began.elapsed() > Duration::from_millis(MAX_PROMISE_MS.unsigned_abs()) {
+        if job.began.elapsed() > Duration::from_millis(forwarding.engine.config.cluster_waiter_promise_ms()) {
             Arc::make_mut(&mut job).caller.ignores_promises = true;
         }
     }
