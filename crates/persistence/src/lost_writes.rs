@@ -103,12 +103,16 @@ fn keep(fs: &dyn Fs, path: &Path, link: impl FnOnce(&Path) -> io::Result<()>) ->
     Ok(kept)
 }
 
-/// Sets the files of `dir` aside, unless this process has their data. Call this before they are replaced.
+/// Sets the files of `dir` aside, unless this process has their data, and the snapshot if it holds dropped data. Call this
+/// before the files of `dir` are replaced.
 ///
 /// # Errors
 /// Returns a message for the log. The caller must not replace the files then.
 pub(crate) fn keep_aof(persistence: &Persistence, dir: &AofDir) -> Result<(), String> {
     let (fs, path) = (&**dir.fs(), dir.path_prefix());
+    // A start that loads the new base cannot know that the snapshot holds dropped data.
+    keep_dropped_snapshot(persistence, &saving::path(persistence))
+        .map_err(|error| format!("cannot set aside the snapshot from before the full sync: {error}"))?;
     let is_dropped = persistence.dropped_files.aof.load(Ordering::Acquire);
     let is_replaceable = !is_dropped && persistence.aof.replaceable.lock().as_ref() == Some(&path);
     if !is_replaceable && !dir.is_empty() {
@@ -147,11 +151,7 @@ fn marker(snapshot: &Path) -> PathBuf {
 /// written. Call this after the snapshot's point in time is chosen, and before its file is written.
 pub(crate) fn prepare_save(persistence: &Persistence, snapshot: &Path) -> io::Result<()> {
     let (fs, dir) = (&*persistence.saving.fs, directory_of(snapshot));
-    let is_dropped = &persistence.dropped_files.snapshot;
-    if is_dropped.load(Ordering::Acquire) {
-        set_snapshot_aside(fs, snapshot, "is from before a full sync that did not finish")?;
-        is_dropped.store(false, Ordering::Release);
-    }
+    keep_dropped_snapshot(persistence, snapshot)?;
     if persistence.aof.state() == AofState::On || !has_aof(persistence, dir).unwrap_or(true) {
         return Ok(());
     }
@@ -175,6 +175,16 @@ pub(crate) fn keep_snapshot(persistence: &Persistence) -> io::Result<()> {
     }
     set_snapshot_aside(fs, &snapshot, "was saved while the append only file was off")?;
     unmark_snapshot(persistence);
+    Ok(())
+}
+
+/// Sets the snapshot aside if it holds data that a promoted replica has dropped.
+fn keep_dropped_snapshot(persistence: &Persistence, snapshot: &Path) -> io::Result<()> {
+    let (fs, is_dropped) = (&*persistence.saving.fs, &persistence.dropped_files.snapshot);
+    if is_dropped.load(Ordering::Acquire) {
+        set_snapshot_aside(fs, snapshot, "is from before a full sync that did not finish")?;
+        is_dropped.store(false, Ordering::Release);
+    }
     Ok(())
 }
 

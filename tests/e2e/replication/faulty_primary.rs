@@ -680,7 +680,7 @@ fn a_replica_that_is_promoted_without_its_data_sets_its_files_aside() -> Result<
     let (server, _primary) = replica_with_dropped_data(with_aof())?;
     let mut client = server.connect()?;
     client.text(&["REPLICAOF", "NO", "ONE"])?;
-    // The write waits for the rewrite. Only the first save sets a file aside.
+    // The write waits for the rewrite. Each file is set aside only once.
     client.text(&["SET", "new", "data"])?;
     client.text(&["SAVE"])?;
     client.text(&["SAVE"])?;
@@ -696,5 +696,27 @@ fn a_replica_that_is_promoted_without_its_data_sets_its_files_aside() -> Result<
             &with_aof().dir(dir.path())
         )?)?);
     }
+    Ok(())
+}
+
+#[test]
+fn a_restart_after_a_promotion_without_data_does_not_cost_the_old_snapshot() -> Result<()> {
+    let (dir, copy) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let options = || Options::new().dir(dir.path()).directive("appendonly", "yes");
+    let (server, _primary) = replica_with_dropped_data(options())?;
+    let mut client = server.connect()?;
+    client.text(&["REPLICAOF", "NO", "ONE"])?;
+    // The write waits for the rewrite.
+    client.text(&["SET", "new", "data"])?;
+    server.kill()?;
+    let server = Server::start(Role::Subject, &options())?;
+    server.connect()?.text(&["SAVE"])?;
+
+    let kept = dir.path().join("dump.rdb.lost-writes");
+    std::fs::copy(kept, copy.path().join("dump.rdb")).context("the kept snapshot")?;
+    assert!(has_old(&Server::start(
+        Role::Subject,
+        &Options::new().dir(copy.path())
+    )?)?);
     Ok(())
 }
