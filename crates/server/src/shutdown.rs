@@ -19,7 +19,7 @@ use holdfast_base_threads::control;
 use holdfast_cluster::failover;
 use holdfast_engine::blocking::{self, Waiter};
 use holdfast_engine::write_stop::{StopCause, WriteStop};
-use holdfast_persistence::aof::AofState;
+use holdfast_persistence::aof::{AofState, rewrite};
 use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication::primary;
@@ -297,6 +297,11 @@ fn wait_for_replicas(server: &Server) -> bool {
 /// # Errors
 /// Returns an error if the save fails. The server then keeps running.
 pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
+    // The AOF of a promoted replica may lack its local writes or its last full sync. NOSAVE must not wait for the stripes,
+    // because a runaway script may hold them.
+    if save_asked != Some(false) {
+        rewrite::begin_if_outdated(&server.persistence);
+    }
     // If the AOF has just been enabled, wait until its first base file is written. Without that file, the next startup
     // would load outdated data or no data at all.
     if !server

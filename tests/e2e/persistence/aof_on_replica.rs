@@ -319,6 +319,35 @@ fn local_writes_reach_the_aof_and_the_other_replicas_after_a_promotion() -> Resu
 }
 
 #[test]
+fn a_shutdown_right_after_a_promotion_keeps_the_local_writes() -> Result<()> {
+    for save_points in ["", "3600 1"] {
+        let dir = TempDir::new()?;
+        let (_primary, promoted) = pair_with_local_writes(dir.path())?;
+        let mut client = promoted.connect()?;
+        let digest = text(&mut client, "DEBUG DIGEST")?;
+        // The save keeps the rewrite from starting before the shutdown.
+        client.text(&[
+            "CONFIG",
+            "SET",
+            "save",
+            save_points,
+            "rdb-key-save-delay",
+            "200000",
+        ])?;
+        wait_until("the save starts", || Ok(!client.command("BGSAVE")?.is_error()))?;
+        assert_eq!(client.command("REPLICAOF NO ONE")?, Reply::ok());
+        promoted.terminate()?;
+        let server = Server::start(Role::Subject, &with_file(dir.path(), "always"))?;
+        assert_eq!(
+            text(&mut server.connect()?, "DEBUG DIGEST")?,
+            digest,
+            "{save_points}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn failover_to_a_replica_with_local_writes_copies_them() -> Result<()> {
     let dir = TempDir::new()?;
     let (primary, replica) = pair_with_local_writes(dir.path())?;

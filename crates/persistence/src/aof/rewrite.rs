@@ -162,6 +162,21 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
     spawn(persistence, claim)?.wait()
 }
 
+/// Starts the rewrite that a primary's [outdated](Aof::is_outdated) files need, unless it is running, and cancels any other
+/// snapshot for it. Call this before a shutdown waits for the first base. The caller must hold no locks.
+pub fn begin_if_outdated(persistence: &Arc<Persistence>) {
+    let (engine, aof) = (&persistence.engine, &persistence.aof);
+    let is_needless = || {
+        let has_begun = !aof.is_incomplete.load(Ordering::Acquire) && aof.state() == AofState::Beginning;
+        let is_wanted = engine.config.appendonly() && !engine.role.is_replica() && !persistence.lacks_data();
+        has_begun || !is_wanted || !aof.is_outdated()
+    };
+    let snapshots = &persistence.snapshots;
+    if let Some(claim) = snapshots.claim_unless(Purpose::Rewrite, QueuePosition::First, is_needless) {
+        let _logged = begin_in_background(persistence, claim);
+    }
+}
+
 /// A handle for waiting until a rewrite has started its snapshot.
 #[derive(Debug)]
 pub(super) struct Begun(Receiver<()>);
