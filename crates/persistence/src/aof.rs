@@ -713,9 +713,12 @@ pub fn end(persistence: &Persistence, place: impl FnOnce() -> Option<LogPosition
     let began = Instant::now();
     // Lock all stripes, so that no replicated command is applied after the final offset has been read.
     let all = persistence.engine.keyspace.lock(&StripeSet::All);
-    if persistence.aof.state() == AofState::On {
+    let is_on = persistence.aof.state() == AofState::On;
+    if is_on {
         *persistence.aof.last_place.lock() = place();
     }
+    let tier = &persistence.engine.cold.tier;
+    let dir_with_segments = persistence.aof.dir().filter(|_| is_on && tier.is_needed_by_aof());
     let stopped = persistence.aof.stop(persistence);
     drop(all);
     match stopped {
@@ -723,6 +726,16 @@ pub fn end(persistence: &Persistence, place: impl FnOnce() -> Option<LogPosition
             seconds = began.elapsed().as_secs_f64(),
             "the append only file is synced"
         ),
-        Err(error) => tracing::warn!(error, "Fail to fsync the AOF file"),
+        Err(error) => {
+            tracing::warn!(error, "Fail to fsync the AOF file");
+            return;
+        }
+    }
+    if let Some(dir) = dir_with_segments {
+        // The lock keeps a rewrite from installing its base meanwhile.
+        let dir = dir.lock();
+        if let Ok(bytes) = dir.parts().map(|(path, _)| dir.fs().len(&path)).sum() {
+            tier.note_closed_aof(bytes);
+        }
     }
 }

@@ -205,9 +205,12 @@ impl Tier {
     /// base is not the newest, the segments of the newest are set aside. The segments of an interrupted replacement stay
     /// until the next one.
     ///
+    /// `aof_bytes` is the size of all files of the AOF. If [`Self::note_closed_aof`] has recorded another size, this AOF is
+    /// another copy. The segments are then set aside too, because its next rewrite would remove them.
+    ///
     /// Returns `false`, and changes nothing, if the newest base refers to segments and the loaded one does not.
     #[must_use]
-    pub fn remove_leftovers(&self) -> bool {
+    pub fn remove_leftovers(&self, aof_bytes: u64) -> bool {
         let Some(disk) = self.disk.get() else {
             return true;
         };
@@ -218,7 +221,8 @@ impl Tier {
             return false;
         }
         disk.mark(&adopted, AofNeed::Yes);
-        if is_other_base {
+        let is_other_copy = (disk.files.closed_aof_bytes()).is_some_and(|bytes| bytes != aof_bytes);
+        if is_other_base || is_other_copy {
             set_aside(disk, &adopted);
         }
         for id in disk.take_leftovers(AofNeed::No) {
@@ -226,6 +230,17 @@ impl Tier {
         }
         disk.record_need(if is_adopted { AofNeed::Yes } else { AofNeed::No });
         true
+    }
+
+    /// Records the size of all files of the AOF for the next start, if its base refers to segments. Call this when a
+    /// shutdown has closed the AOF, and while no base is being installed.
+    pub fn note_closed_aof(&self, aof_bytes: u64) {
+        if let Some(disk) = self.disk.get()
+            && matches!(disk.files.need(), Ok(AofNeed::Yes))
+            && let Err(error) = disk.files.set_closed_aof_bytes(aof_bytes)
+        {
+            tracing::warn!("Cannot record the size of the append only file in tier-dir: {error}");
+        }
     }
 
     /// Returns `true` if the base of the AOF may refer to segments.
@@ -265,7 +280,7 @@ fn check_stored(disk: &Disk, segment: &Segment) -> Result<(), String> {
     Err(format!("Segment {} in tier-dir is lost: {problem}", segment.id))
 }
 
-/// Saves the segments of a base that was not loaded. It may share the `adopted` ones, which a later rewrite would remove.
+/// Saves the segments of an AOF that was not loaded. It may share the `adopted` ones, which a later rewrite would remove.
 fn set_aside(disk: &Disk, adopted: &[u64]) {
     let unused = [AofNeed::Yes, AofNeed::Maybe].map(|need| disk.take_leftovers(need));
     match disk.files.set_aside(&unused.concat(), adopted) {

@@ -31,7 +31,8 @@ const SECTOR_BYTES: usize = 512;
 const MAX_WRITE_BYTES: usize = 2 << 20;
 const EXTENSION: &str = "segment";
 const SET_ASIDE_FOLDER: &str = "set-aside";
-/// Stores [`AofNeed`]: the file is missing, empty, or has this text.
+/// Stores [`AofNeed`]: the file is missing, empty, or has this text. After a clean shutdown, a line with the size of the AOF
+/// in bytes follows the text.
 const MARKER_FILE: &str = "needed-by-aof";
 const MARKER_TEXT: &str = "The append only file refers to the segments in this directory.\n";
 /// Stores the result of [`SegmentFiles::default_max_bytes`] as a decimal number.
@@ -82,6 +83,10 @@ pub trait SegmentFiles: Debug + Send + Sync {
     fn need(&self) -> io::Result<AofNeed>;
     /// Records `need` for the next start. Unless it is `No`, the names of all files are durable when this returns.
     fn set_need(&self, need: AofNeed) -> io::Result<()>;
+    /// Returns what [`Self::set_closed_aof_bytes`] has recorded, unless [`Self::set_need`] was called since.
+    fn closed_aof_bytes(&self) -> Option<u64>;
+    /// Records [`AofNeed::Yes`], and the size of the AOF that a shutdown has closed.
+    fn set_closed_aof_bytes(&self, bytes: u64) -> io::Result<()>;
     /// Removes a file. A handle to it can still read.
     fn remove(&self, id: u64) -> io::Result<()>;
     /// Returns the bytes that the file system has left.
@@ -294,6 +299,15 @@ impl SegmentFiles for Directory {
             };
         }
         self.write_durably(&marker, if need == AofNeed::Yes { MARKER_TEXT } else { "" })
+    }
+
+    fn closed_aof_bytes(&self) -> Option<u64> {
+        let text = fs::read_to_string(self.path.join(MARKER_FILE)).ok()?;
+        text.strip_prefix(MARKER_TEXT)?.strip_suffix('\n')?.parse().ok()
+    }
+
+    fn set_closed_aof_bytes(&self, bytes: u64) -> io::Result<()> {
+        self.write_durably(&self.path.join(MARKER_FILE), &format!("{MARKER_TEXT}{bytes}\n"))
     }
 
     fn remove(&self, id: u64) -> io::Result<()> {

@@ -85,6 +85,12 @@ impl SegmentFiles for Fake {
     fn set_need(&self, _: AofNeed) -> io::Result<()> {
         self.check()
     }
+    fn closed_aof_bytes(&self) -> Option<u64> {
+        None
+    }
+    fn set_closed_aof_bytes(&self, _: u64) -> io::Result<()> {
+        self.check()
+    }
     fn remove(&self, id: u64) -> io::Result<()> {
         self.0.files.lock().remove(&id);
         Ok(())

@@ -248,6 +248,51 @@ fn a_start_with_an_older_aof_keeps_the_values_of_the_newer_one() -> Result<()> {
 }
 
 #[test]
+fn a_start_with_an_older_aof_of_the_same_base_keeps_the_values_of_the_newer_one() -> Result<()> {
+    let dir = tempdir()?;
+    let (server, mut client) = start(&all_cold(dir.path()))?;
+    fill(&mut client, 0..10, 0)?;
+    rewrite(&mut client)?;
+    let segment = files(&dir.path().join("tier"), ".segment")?.remove(0);
+    copy_folder(&dir.path().join("appendonlydir"), &dir.path().join("older"))?;
+    fill(&mut client, 10..20, 0)?;
+    server.terminate()?;
+
+    let (server, mut client) = start(&all_cold(dir.path()).directive("appenddirname", "older"))?;
+    fill(&mut client, 0..10, 1)?;
+    rewrite(&mut client)?;
+    let released = segment.with_extension("temporary.segment");
+    wait_until("the segment is removed", || {
+        Ok(!segment.exists() && !released.exists())
+    })?;
+    server.terminate()?;
+    verify(&mut start(&all_cold(dir.path()))?.1, 0..20, 0)
+}
+
+#[test]
+fn restarts_with_the_same_aof_set_nothing_aside() -> Result<()> {
+    let dir = tempdir()?;
+    let key_file = dir.path().join("keys");
+    std::fs::write(&key_file, format!("first {}\n", "ab".repeat(32)))?;
+    let options = all_cold(dir.path())
+        .directive("appendfsync", "always")
+        .directive("encryption-key-file", &key_file.to_string_lossy());
+    for round in 0..5 {
+        let (server, mut client) = start(&options)?;
+        assert!(!dir.path().join("tier/set-aside").exists(), "{round}");
+        fill(&mut client, round * 2..round * 2 + 2, 0)?;
+        if round == 0 {
+            rewrite(&mut client)?;
+        }
+        match round {
+            2 => server.kill()?,
+            _ => server.terminate()?,
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn a_start_without_the_marker_file_deletes_nothing_that_the_aof_needs() -> Result<()> {
     let dir = tempdir()?;
     let (options, marker) = (|| all_cold(dir.path()), dir.path().join("tier/needed-by-aof"));

@@ -319,7 +319,7 @@ pub fn load_parts(
             Err(error) => return Err(not_last(error)),
         }
         // Only the first part can refer to segments. The others may need the space.
-        if i == 0 && has_leftovers && !tier.remove_leftovers() {
+        if i == 0 && has_leftovers && !tier.remove_leftovers(total) {
             return Err(StartError::OrphanedTier("the one in dir is another"));
         }
         loader.before += fs.len(path).map_err(|e| io_error(path, e))?;

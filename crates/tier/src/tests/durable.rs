@@ -38,7 +38,7 @@ impl Fixture {
     /// Checks the values that `base` refers to, and returns their number.
     fn load(&self, base: &Base) -> usize {
         let groups = self.tier.adopt(&base.0).unwrap();
-        assert!(self.tier.remove_leftovers());
+        assert!(self.tier.remove_leftovers(0));
         assert_eq!(self.disk.files.lock().len(), groups.len());
         for (n, reference) in base.1.iter().enumerate() {
             if let Some((index, stub)) = reference {
