@@ -90,8 +90,9 @@ impl Threads {
         if let Some(cluster) = server.cluster.get() {
             cluster.plane().stop();
         }
-        files::close_aof(&server.replication);
+        // Save first, because a snapshot that is saved without a running AOF counts as newer than the AOF.
         saving::save_remaining_changes(&server.persistence);
+        files::close_aof(&server.replication);
         server.backups.archiver.finish();
     }
 }

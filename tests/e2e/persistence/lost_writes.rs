@@ -171,6 +171,23 @@ fn nothing_is_set_aside_if_the_aof_has_all_writes() -> Result<()> {
 }
 
 #[test]
+fn a_second_save_at_shutdown_sets_nothing_aside() -> Result<()> {
+    // A worker counts its changes at the end of a batch. The first save waits for the script, and usually starts before that count.
+    const BATCH: &str =
+        "SET k v\r\nEVAL \"redis.log(redis.LOG_WARNING, 'the script runs') for i = 1, 3e7 do end\" 0\r\n";
+    let dir = tempfile::tempdir()?;
+    let server = start(dir.path(), "yes")?;
+    let mut client = server.connect()?;
+    client.send_raw(BATCH.as_bytes())?;
+    wait_until("the script runs", || Ok(server.log().contains("the script runs")))?;
+    server.terminate()?;
+    let server = start(dir.path(), "yes")?;
+    assert_eq!(server.connect()?.text(&["GET", "k"])?, "v");
+    ensure!(!dir.path().join(KEPT_SNAPSHOT).exists());
+    Ok(())
+}
+
+#[test]
 fn a_new_file_does_not_take_the_name_of_an_obsolete_one() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let server = start(dir.path(), "yes")?;
