@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_acl::Login;
 use holdfast_commands::args::Args;
-use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_resp::{Frame, OwnedFrame, Proto, parse_i64};
 use holdfast_storage::cold::ColdError;
@@ -323,8 +322,7 @@ impl Applier {
             LogRole::Ordinary if self.lacks_database => self.skip_command(ApplyError::NoDatabase, raw),
             LogRole::Ordinary | LogRole::Select if self.queue.is_some() => self.enqueue(entry, frame, raw),
             LogRole::Select => {
-                let db = parse_i64(frame.arg(1)).and_then(|db| u32::try_from(db).ok());
-                let result = self.select(db.unwrap_or(u32::MAX));
+                let result = self.run_select(frame);
                 self.log_without_applying(raw);
                 result
             }
@@ -339,6 +337,11 @@ impl Applier {
                 Run::Container => self.skip_command(wrong_arity(entry), raw),
             },
         }
+    }
+
+    fn run_select(&mut self, frame: Frame<'_>) -> Result<(), ApplyError> {
+        let db = parse_i64(frame.arg(1)).and_then(|db| u32::try_from(db).ok());
+        self.select(db.unwrap_or(u32::MAX))
     }
 
     /// Skips a command that is not allowed in an AOF or replication stream. Returns an error if it is a write command,
@@ -461,6 +464,7 @@ impl Applier {
             let Some(frame) = owned.frame() else { continue };
             let one = match entry.run {
                 Run::Data(_) => self.run_locked(entry, frame, locked),
+                Run::Server(_) if entry.spec.log_role == LogRole::Select => self.run_select(frame),
                 Run::Server(_) => self.serve(entry, frame, Some(&mut *locked)),
                 Run::Container => Err(wrong_arity(entry)),
             };
@@ -579,15 +583,12 @@ impl Applier {
 
     /// Clears the reply buffer. Returns an error if the command replied with one.
     fn check_reply(&mut self, entry: &CommandEntry) -> Result<(), ApplyError> {
-        let (reply, cold_error) = (self.w.reply.as_bytes(), self.w.command.cold_error.take());
+        let (reply, error) = (self.w.reply.as_bytes(), self.w.command.apply_error.take());
         let result = match reply.first() {
             Some(b'-' | b'!') => {
                 let text = reply.split(|b| *b == b'\r').next().unwrap_or_default();
                 let text = String::from_utf8_lossy(&text[1..]);
-                Err(match cold_error {
-                    Some(error) => ApplyError::Unreadable(error),
-                    None => failed(entry.spec.name, &user_data::redact(text)),
-                })
+                Err(error.unwrap_or_else(|| failed(entry.spec.name, &user_data::redact(text))))
             }
             Some(_) | None => Ok(()),
         };
@@ -621,7 +622,7 @@ impl Applier {
             // The blocked commands come from clients, not from the log. Reset `source` to its default while they run.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);
-            (self.w.source, self.w.command.cold_error) = (source, None);
+            (self.w.source, self.w.command.apply_error) = (source, None);
         }
     }
 }
@@ -656,9 +657,6 @@ fn wrong_arity(entry: &CommandEntry) -> ApplyError {
 }
 
 fn failed(command: &str, text: &str) -> ApplyError {
-    if text == CmdError::DbIndex.to_string() {
-        return ApplyError::NoDatabase;
-    }
     ApplyError::Failed {
         command: command.to_owned(),
         text: text.to_owned(),

@@ -33,6 +33,7 @@ use smallvec::SmallVec;
 use self::handler::HandlerCall;
 use self::record::CommandEnd;
 use crate::admission::{Denial, Moment, Requester, admit};
+use crate::apply::ApplyError;
 use crate::changes::ReportPoint;
 use crate::crash::{self, PanicPhase};
 use crate::registry::{CommandEntry, KeyPlan};
@@ -197,7 +198,9 @@ fn block_or_fail(
                 _ => w.reply.truncate_to(mark),
             }
             if let CmdError::Cold(WarmError::Failed(cause)) = error {
-                w.command.cold_error = Some(cause);
+                w.command.apply_error = Some(ApplyError::Unreadable(cause));
+            } else if error == CmdError::DbIndex {
+                w.command.apply_error = Some(ApplyError::NoDatabase);
             }
             let text = error.to_string();
             if error.is_unknown_to_redis() {

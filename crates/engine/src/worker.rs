@@ -18,13 +18,13 @@ use holdfast_commands::limits::Limits;
 use holdfast_replication_log::LogWriter;
 use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
-use holdfast_storage::cold::ColdError;
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::evict::{EvictionPolicy, Evictor};
 use holdfast_storage::keyspace::Locked;
 use rand::rngs::SmallRng;
 
+use crate::apply::ApplyError;
 use crate::client::Client;
 use crate::clock::SteadyClock;
 use crate::cold::replay::PackingBatch;
@@ -150,8 +150,8 @@ pub struct RunningCommand {
     pub(crate) has_written: bool,
     /// True if a script has asked for its writes not to be logged.
     pub(crate) unlogged: bool,
-    /// Why the last command that failed for a cold value did so. Only the applier of a log reads this, and clears it.
-    pub(crate) cold_error: Option<ColdError>,
+    /// The last failure that the applier of a log must not skip. Only the applier reads this, and clears it.
+    pub(crate) apply_error: Option<ApplyError>,
     /// True inside a group of changes. See [`crate::execute::ChangeKind::Group`].
     pub(crate) in_group: bool,
     /// How many of `effects.touched` each listener has received.

@@ -748,6 +748,24 @@ fn a_rewrite_that_ends_with_the_append_only_file_has_not_failed() -> Result<()> 
 }
 
 #[test]
+fn a_cluster_node_does_not_start_without_a_database_that_a_transaction_selects() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let server = start(Role::Subject, dir.path())?;
+    let mut client = server.connect()?;
+    for command in ["MULTI", "SET k zero", "SELECT 9", "SET k nine", "EXEC"] {
+        ensure!(!client.command(command)?.is_error(), "{command}");
+    }
+    drop(server);
+    let started = Server::start(
+        Role::Subject,
+        &options(dir.path()).directive("cluster-enabled", "yes"),
+    );
+    let error = started.err().context("the server has started")?;
+    ensure!(format!("{error:#}").contains("Raise `databases`"), "{error:#}");
+    Ok(())
+}
+
+#[test]
 fn a_server_does_not_start_without_a_database_of_its_file() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let server = start(Role::Subject, dir.path())?;
