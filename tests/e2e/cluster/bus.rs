@@ -513,7 +513,7 @@ fn refused_seed_join_is_logged() -> Result<()> {
     // refuses to let the node join again.
     ensure!(nodes[1].text(&["CLUSTER", "RESET", "SOFT"])? == "OK");
     nodes.restart_on_new_port(1)?;
-    wait_for_log(&nodes[1], "The name is taken")?;
+    wait_for_log(&nodes[1], "Run CLUSTER FORGET")?;
     assert!(
         nodes[1]
             .log()

@@ -88,6 +88,11 @@ pub enum Rejected {
     /// The ID is already in use.
     #[error("The name is taken: {0}")]
     Taken(String),
+    /// A node wants to join with the ID of a member, as after CLUSTER RESET SOFT.
+    #[error(
+        "The cluster still lists node {0}. Run CLUSTER FORGET for it on a member, and then repeat the join"
+    )]
+    StillMember(NodeId),
     /// The address is too long or contains invalid characters.
     #[error("Invalid address")]
     InvalidAddress,

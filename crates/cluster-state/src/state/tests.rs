@@ -299,7 +299,7 @@ fn a_node_joins_once_and_leaves_empty() {
     };
     assert!(matches!(
         apply(&mut state, &ClusterEntry::NodeJoin(twin)),
-        Err(Rejected::Taken(_))
+        Err(Rejected::StillMember(_))
     ));
     let hostile = Newcomer {
         endpoint: Endpoint {

@@ -14,7 +14,7 @@ impl ClusterState {
             return if known.raft_id == newcomer.raft_id {
                 Ok(Vec::new())
             } else {
-                Err(Rejected::Taken(newcomer.id.to_string()))
+                Err(Rejected::StillMember(newcomer.id))
             };
         }
         if newcomer.raft_id == 0 || self.node_of_raft(newcomer.raft_id).is_some() {
