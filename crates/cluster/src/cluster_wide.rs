@@ -55,7 +55,7 @@ pub struct ClusterWideState {
     /// this client's own connection. That is recorded in `disconnects_requester`, and done after the reply is sent.
     requester: AtomicU64,
     disconnects_requester: AtomicBool,
-    /// The names of the users that an earlier cluster has set on this node. They stay only while the node is alone.
+    /// The names of the users that an earlier cluster has set on this node. They are examined when it is no longer alone.
     leftover_users: Mutex<BTreeSet<Bytes>>,
     /// The state that keeps this node's function libraries in sync with the cluster's.
     functions: functions::LibrarySync,

@@ -410,23 +410,33 @@ fn a_node_that_joins_keeps_only_the_users_of_its_files() -> Result<()> {
     newcomer.ok("CLUSTER RESET")?;
     logged_in(newcomer.connect()?, "earlier")?;
     newcomer.ok("ACL SETUSER outside on >pw +ping")?;
-    newcomer.ok("ACL SETUSER filed >added")?;
-    let (mut outside, mut added) = (logged_in(newcomer.connect()?, "outside")?, newcomer.connect()?);
-    added.text(&["AUTH", "filed", "added"])?;
-    let mut filed = logged_in(newcomer.connect()?, "filed")?;
+    newcomer.ok("ACL SETUSER filed resetpass >new")?;
+    let mut outside = logged_in(newcomer.connect()?, "outside")?;
     newcomer.meet(member)?;
     // This user shows that the node has applied the cluster's state.
     member.ok(CREATE_APP)?;
     wait_until("the node has the cluster's users", || {
         Ok(logged_in(newcomer.connect()?, "app").is_ok())
     })?;
-    for login in ["earlier pw", "outside pw", "filed added"] {
+    for login in ["earlier pw", "outside pw", "filed pw"] {
         ensure_refused(&mut newcomer.connect()?, &format!("AUTH {login}"))?;
     }
     ensure_refused(&mut outside, "PING")?;
-    ensure_refused(&mut added, "PING")?;
-    ensure!(text(&mut filed, "PING")? == "+PONG");
+    newcomer.connect()?.text(&["AUTH", "filed", "new"])?;
     logged_in(newcomer.connect()?, "saved").map(drop)
+}
+
+#[test]
+fn a_node_that_others_join_keeps_its_users() -> Result<()> {
+    let nodes = Cluster::without_slots(2, DIRECTIVES)?;
+    let (founder, newcomer) = (&nodes[1], &Cluster::single(&[])?[0]);
+    founder.ok(CREATE_APP)?;
+    founder.ok("CLUSTER RESET")?;
+    founder.ok("CLUSTER ADDSLOTSRANGE 0 16383")?;
+    newcomer.meet(founder)?;
+    // The founder applies this user after it has seen the new node.
+    founder.ok("ACL SETUSER later")?;
+    logged_in(founder.connect()?, "app").map(drop)
 }
 
 #[test]

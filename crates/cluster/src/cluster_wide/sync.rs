@@ -31,7 +31,9 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
             has_joined,
         );
         if now.state.nodes.len() > 1 {
-            users::discard_leftovers(&cluster.engine, &cluster.cluster_wide, &now.state.acl);
+            let is_founder =
+                !has_joined && before.is_some_and(|view| view.state.nodes.contains_key(&view.me));
+            users::discard_leftovers(&cluster.engine, &cluster.cluster_wide, &now.state.acl, is_founder);
         }
         rights::note_departures(cluster, before.map(|view| &**view), now);
         if let Some(search) = cluster.search.get() {

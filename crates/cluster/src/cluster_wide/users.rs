@@ -41,36 +41,40 @@ pub(super) fn follow(
     cluster_wide.leftover_users.lock().extend(left);
 }
 
-/// Undoes what earlier clusters did to the users that `now` lacks, as a restart would. The other nodes do not show these
+/// Removes the users that earlier clusters have created and that `now` lacks, because the other nodes do not show these
 /// logins. Call this only if the cluster has other nodes, because a node that is alone may need them.
-pub(super) fn discard_leftovers(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, now: &Table) {
+///
+/// A founder keeps them, because its clients may be using them. A user of the node's files is not reset to what they state,
+/// because that could bring back a revoked password.
+pub(super) fn discard_leftovers(
+    engine: &Arc<Engine>,
+    cluster_wide: &ClusterWideState,
+    now: &Table,
+    is_founder: bool,
+) {
     let mut names = std::mem::take(&mut *cluster_wide.leftover_users.lock());
     names.retain(|name| !now.contains_key(name));
-    if names.is_empty() {
-        return;
-    }
-    let list = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
-    let stated = |name: &[u8]| engine.acl.configured.stated(name, &defaults(&engine.config));
-    // Resetting `default` would open this node, and removing only the others could lock out its administrator.
-    if names.contains(&b"default"[..])
-        && stated(b"default").is_some_and(|user| user.is_open())
-        && !engine.acl.is_open_to_administer()
-    {
-        tracing::error!(
-            "These users are unknown to the cluster: {list}. This node keeps them until it restarts, because it would be \
-             open without them. Run ACL SETUSER NAME here to give a user to all nodes, or ACL DELUSER NAME"
+    // If `default` was restricted, one of the others may be the only administrator.
+    let keeps_all = is_founder || names.contains(&b"default"[..]);
+    let (kept, removed): (Vec<_>, Vec<_>) =
+        (names.iter()).partition(|name| keeps_all || engine.acl.configured.is_in_files(name));
+    let list =
+        |names: &[&Bytes]| Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
+    if !kept.is_empty() {
+        tracing::warn!(
+            "These users are unknown to the cluster: {}. This node keeps them as they are until it restarts. Run ACL \
+             SETUSER NAME here to give a user to all nodes, or ACL DELUSER NAME",
+            list(&kept)
         );
-        return;
     }
-    tracing::warn!(
-        "These users were set outside this cluster: {list}. They are removed, or reset to what this node's files state. \
-         Run ACL SETUSER to set them on all nodes"
-    );
-    for name in &names {
-        match stated(name) {
-            Some(user) if engine.acl.users.get(name).is_some() => put(engine, cluster_wide, name, user, true),
-            Some(_) | None => remove(engine, cluster_wide, name),
-        }
+    if !removed.is_empty() {
+        tracing::warn!(
+            "These users were created outside this cluster, and are removed: {}. Run ACL SETUSER to create them on all nodes",
+            list(&removed)
+        );
+    }
+    for name in removed {
+        remove(engine, cluster_wide, name);
     }
 }
 
@@ -89,6 +93,7 @@ pub(super) fn reapply(
 }
 
 fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8], has_joined: bool) {
+    let users = &engine.acl.users;
     let mut user = acl::user_from_rules(name, stored_user::current_rules(rules), &defaults(&engine.config))
         .unwrap_or_else(|error| {
             // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
@@ -100,11 +105,6 @@ fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules
     if let Some(configured) = engine.acl.configured.protected(name) {
         keep_protected(&String::from_utf8_lossy(name), &mut user, rules, &configured);
     }
-    put(engine, cluster_wide, name, user, has_joined);
-}
-
-fn put(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], user: User, has_joined: bool) {
-    let users = &engine.acl.users;
     let old = users.get(name).map(|account| account.user());
     if old.as_deref() == Some(&user) {
         return;

@@ -1,6 +1,6 @@
 //! Remembers the users that this node's own configuration protects with a password, or turns off. The state of a cluster
-//! replaces the node's users, but must not open these or ignore their passwords (ADR 0021). Also remembers all users as
-//! the node's files state them, to tell them from those of an earlier cluster.
+//! replaces the node's users, but must not open these or ignore their passwords (ADR 0021). Also remembers the names of
+//! all users in the node's files, to tell them from those of an earlier cluster.
 //!
 //! Must not know: the cluster state, when it is applied.
 
@@ -17,8 +17,8 @@ pub struct ConfiguredUsers(Mutex<Table>);
 #[derive(Debug, Default)]
 struct Table {
     protected: BTreeMap<Vec<u8>, User>,
-    /// All users as they were last loaded from the node's files, or saved to them.
-    stated: BTreeMap<Vec<u8>, User>,
+    /// The names of all users that were last loaded from the node's files, or saved to them.
+    in_files: BTreeSet<Vec<u8>>,
     /// The names that have changed since the last [`ConfiguredUsers::take_changed`].
     changed: BTreeSet<Vec<u8>>,
 }
@@ -29,17 +29,14 @@ impl ConfiguredUsers {
         self.0.lock().protected.get(name).cloned()
     }
 
-    /// Returns the user as the node's files and `requirepass` state it, or `None` if they do not have it.
-    pub fn stated(&self, name: &[u8], defaults: &Defaults<'_>) -> Option<User> {
-        let stated = self.0.lock().stated.get(name).cloned();
-        stated.or_else(|| (name == b"default").then(|| User::unlimited(defaults)))
+    /// Returns `true` if the node's files define the user.
+    pub fn is_in_files(&self, name: &[u8]) -> bool {
+        self.0.lock().in_files.contains(name)
     }
 
     /// Records that ACL SAVE or CONFIG REWRITE has written `accounts` to the node's files.
     pub fn note_saved(&self, accounts: &[Arc<Account>]) {
-        let entry = |account: &Arc<Account>| (account.name().to_vec(), User::clone(&account.user()));
-        let stated = accounts.iter().map(entry).collect();
-        self.0.lock().stated = stated;
+        self.0.lock().in_files = accounts.iter().map(|account| account.name().to_vec()).collect();
     }
 
     /// Returns the user as it is configured, if that admits a client's login. `current` is the user in effect. Unless the password
@@ -72,12 +69,11 @@ impl ConfiguredUsers {
     pub fn replace_all(&self, users: impl Iterator<Item = (Vec<u8>, User)>) {
         let Table {
             protected,
-            stated,
+            in_files,
             changed,
         } = &mut *self.0.lock();
-        *stated = users.collect();
-        changed.extend(std::mem::take(protected).into_keys());
-        protected.clone_from(stated);
+        changed.extend(std::mem::replace(protected, users.collect()).into_keys());
+        *in_files = protected.keys().cloned().collect();
         protected.retain(|_, user| !user.is_open());
         changed.extend(protected.keys().cloned());
     }
@@ -85,15 +81,9 @@ impl ConfiguredUsers {
     /// Records a new value of `requirepass`. An empty password means that none is required.
     pub fn set_default_password(&self, password: &[u8], defaults: &Defaults<'_>) {
         let Table {
-            protected,
-            stated,
-            changed,
+            protected, changed, ..
         } = &mut *self.0.lock();
         let name = b"default".to_vec();
-        stated
-            .entry(name.clone())
-            .or_insert_with(|| User::unlimited(defaults))
-            .set_password(password);
         let mut user = protected
             .remove(&name)
             .unwrap_or_else(|| User::unlimited(defaults));
