@@ -221,15 +221,29 @@ impl Tier {
             return false;
         }
         disk.mark(&adopted, AofNeed::Yes);
-        let is_other_copy = (disk.files.closed_aof_bytes()).is_some_and(|bytes| bytes != aof_bytes);
-        if is_other_base || is_other_copy {
+        let closed_bytes = disk.files.closed_aof_bytes();
+        if is_other_base || closed_bytes.is_some_and(|bytes| bytes != aof_bytes) {
             set_aside(disk, &adopted);
         }
         for id in disk.take_leftovers(AofNeed::No) {
             disk.remove_file(id);
         }
-        disk.record_need(if is_adopted { AofNeed::Yes } else { AofNeed::No });
+        // The recorded size stays until the AOF is continued, because this start can still fail.
+        if !is_adopted || closed_bytes.is_none() {
+            disk.record_need(if is_adopted { AofNeed::Yes } else { AofNeed::No });
+        }
         true
+    }
+
+    /// Takes back what [`Self::note_closed_aof`] has recorded. Call this before the loaded AOF is continued.
+    pub fn note_resumed_aof(&self) {
+        if let Some(disk) = self
+            .disk
+            .get()
+            .filter(|disk| disk.files.closed_aof_bytes().is_some())
+        {
+            disk.record_need(AofNeed::Yes);
+        }
     }
 
     /// Records the size of all files of the AOF for the next start, if its base refers to segments. Call this when a

@@ -256,7 +256,11 @@ fn a_start_with_an_older_aof_of_the_same_base_keeps_the_values_of_the_newer_one(
     let segment = files(&dir.path().join("tier"), ".segment")?.remove(0);
     copy_folder(&dir.path().join("appendonlydir"), &dir.path().join("older"))?;
     fill(&mut client, 10..20, 0)?;
+    client.text(&["SELECT", "9"])?;
+    client.text(&["SET", "elsewhere", "1"])?;
     server.terminate()?;
+    // A start that fails after it has loaded the base is the usual reason to try an older copy.
+    assert!(start(&all_cold(dir.path()).directive("databases", "2")).is_err());
 
     let (server, mut client) = start(&all_cold(dir.path()).directive("appenddirname", "older"))?;
     fill(&mut client, 0..10, 1)?;

@@ -200,6 +200,7 @@ pub fn resume_aof(persistence: &Arc<Persistence>, mut dir: AofDir, end: AofEnd) 
         is_from_cluster: end.is_from_cluster,
         position: end.place.map(|place| (place.id, place.offset)).or(end.position),
     };
+    persistence.engine.cold.tier.note_resumed_aof();
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
     let _later = dir.remove_history();
     if let Err(error) = dir.merge_increments() {
