@@ -185,7 +185,7 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     if !options.now && !stops_busy_script && !is_replaced && !wait_for_replicas(server) {
         return false;
     }
-    let saved = save_before_shutdown(server, options.save);
+    let saved = save_before_shutdown(server, options);
     if saved.is_ok() || options.force {
         return true;
     }
@@ -292,11 +292,11 @@ fn wait_for_replicas(server: &Server) -> bool {
     }
 }
 
-/// Saves before shutdown if requested or if save points are configured. Clients are paused meanwhile.
+/// Waits until the AOF has all data, if there is one.
 ///
 /// # Errors
-/// Returns an error if the save fails. The server then keeps running.
-pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
+/// Returns an error if an exit would leave the AOF incomplete.
+fn complete_aof(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
     // The AOF of a promoted replica may lack its local writes or its last full sync. NOSAVE must not wait for the stripes,
     // because a runaway script may hold them.
     if save_asked != Some(false) {
@@ -323,6 +323,17 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         );
         return Err("the append only file cannot be written".into());
     }
+    Ok(())
+}
+
+/// Saves before shutdown if requested or if save points are configured. Clients are paused meanwhile.
+///
+/// # Errors
+/// Returns an error if the save fails. The server then keeps running.
+fn save_before_shutdown(server: &Server, options: ShutdownOptions) -> Result<(), String> {
+    let save_asked = options.save;
+    // With FORCE, the server exits anyway, and the snapshot is then the only complete file.
+    complete_aof(server, save_asked).or_else(|error| if options.force { Ok(()) } else { Err(error) })?;
     let wanted = save_asked.unwrap_or_else(|| !server.engine.config.save_points().is_empty());
     let is_unwritten = server.engine.config.appendonly() && server.persistence.aof.state() == AofState::Off;
     if is_unwritten

@@ -348,6 +348,23 @@ fn a_shutdown_right_after_a_promotion_keeps_the_local_writes() -> Result<()> {
 }
 
 #[test]
+fn a_forced_shutdown_saves_although_the_aof_cannot_be_rewritten() -> Result<()> {
+    let dir = TempDir::new()?;
+    let (_primary, promoted) = pair_with_local_writes(dir.path())?;
+    let mut client = promoted.connect()?;
+    let folder = dir.path().join("appendonlydir");
+    std::fs::rename(&folder, dir.path().join("moved"))?;
+    std::fs::write(&folder, "not a folder")?;
+    assert_eq!(client.command("REPLICAOF NO ONE")?, Reply::ok());
+    wait_until("writes are refused", || Ok(client.command("SET k v")?.is_error()))?;
+    assert!(client.command("SHUTDOWN SAVE FORCE").is_err());
+    promoted.wait_for_end()?;
+    let snapshot = std::fs::read(dir.path().join("dump.rdb"))?;
+    assert!(String::from_utf8_lossy(&snapshot).contains("temporary"));
+    Ok(())
+}
+
+#[test]
 fn failover_to_a_replica_with_local_writes_copies_them() -> Result<()> {
     let dir = TempDir::new()?;
     let (primary, replica) = pair_with_local_writes(dir.path())?;
