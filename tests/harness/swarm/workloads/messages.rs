@@ -54,7 +54,9 @@ impl Workload for PubSub {
 fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) -> Option<()> {
     let mut subscriber = session.shared.session().open("")?;
     subscriber.send(&[command(&format!("SUBSCRIBE {channel}"))])?;
-    next_message(session, &mut subscriber).filter(|reply| !reply.is_error())?;
+    next_message(session, &mut subscriber)
+        .ok()?
+        .filter(|reply| !reply.is_error())?;
     let may_pipeline = session.shared.has("one-address !standalone-ordered-pipelines");
     for round in 0..20 {
         let messages = Vec::from_iter((0..4).map(|number| format!("{round}.{number}")));
@@ -93,6 +95,17 @@ fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) ->
         }
         for message in &messages {
             let received = next_message(session, &mut subscriber);
+            let received = received
+                .inspect_err(|error| {
+                    let detail = format!("node {}, before {message}: {error:#}", subscriber.node);
+                    (session.shared).suspect(
+                        Check::Replies,
+                        "a subscriber is disconnected",
+                        detail,
+                        &[Disturbance],
+                    );
+                })
+                .ok()?;
             let text = received
                 .as_ref()
                 .and_then(|reply| reply.elements()?.pop()?.text());
@@ -105,7 +118,7 @@ fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) ->
                 session.shared.suspect(
                     Check::Replies,
                     symptom,
-                    format!("{text:?} instead of {message}"),
+                    format!("node {}: {text:?} instead of {message}", subscriber.node),
                     &[Disturbance],
                 );
                 return None;
@@ -116,9 +129,9 @@ fn publish_and_receive(session: &mut Session<'_>, channel: &str, slot: usize) ->
     Some(())
 }
 
-fn next_message(session: &Session<'_>, connection: &mut Connection<'_>) -> Option<Reply> {
+fn next_message(session: &Session<'_>, connection: &mut Connection<'_>) -> Result<Option<Reply>> {
     let gives_up = |waited| waited > DISTURBED_TIMEOUT && session.shared.is_disturbed.load(Relaxed);
-    connection.receive_except_invalidations(gives_up).ok()?
+    connection.receive_except_invalidations(gives_up)
 }
 
 impl Workload for ClientCache {
