@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::reply::Reply;
+use holdfast_tests::wait::wait_until;
 
 /// Number of messages in one burst.
 const BURST: usize = 20_000;
@@ -73,6 +74,30 @@ fn a_restarted_script_publishes_once() -> Result<()> {
         assert_eq!(client.call(&["EVAL", SCRIPT, "1", "x", key])?, Reply::Integer(1));
         assert_eq!(next_message(&mut listener)?, key);
     }
+    Ok(())
+}
+
+#[test]
+fn a_spare_keeps_its_subscribers_although_writes_need_a_replica() -> Result<()> {
+    let nodes = Cluster::one_owner(2, &[])?;
+    let (owner, spare) = (&nodes[0], &nodes[1]);
+    spare.ok("CONFIG SET min-in-sync-replicas 1")?;
+    wait_until("the spare refuses writes", || {
+        Ok(spare
+            .connect()?
+            .command("FLUSHALL")
+            .is_ok_and(|reply| reply.is_error()))
+    })?;
+    // Each primary logs a new library.
+    let library = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
+    owner.text(&["FUNCTION", "LOAD", library])?;
+    wait_until("the spare has the library", || {
+        let list = spare.connect()?.command("FUNCTION LIST");
+        Ok(list.is_ok_and(|list| list.elements().is_some_and(|libraries| !libraries.is_empty())))
+    })?;
+    let mut listener = listener(spare, "SUBSCRIBE")?;
+    owner.call(&["PUBLISH", "news", "hello"])?;
+    assert_eq!(next_message(&mut listener)?, "hello");
     Ok(())
 }
 

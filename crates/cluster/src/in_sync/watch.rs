@@ -70,6 +70,8 @@ struct Inner {
     least: usize,
     /// True if that directive is `auto`. All clients then wait for a missing replica, until the outage is long.
     is_auto: bool,
+    /// True if this node has no replica, and owns and imports no slot.
+    is_spare: bool,
     /// True if client replies are currently delayed until replicas acknowledge.
     is_on: bool,
     messages: HeldMessages,
@@ -347,6 +349,7 @@ impl Inner {
             .set_strict_reads(self.holds_replies && !node_group.replicas.is_empty());
         self.least = required_replicas(config, view);
         self.is_auto = config.min_in_sync_replicas().is_none();
+        self.is_spare = node_group.replicas.is_empty() && !view.groups_with_keys().contains(&node_group.id);
         self.newcomers.update(cluster, view, node_group);
         let candidates = self
             .rule
@@ -498,7 +501,9 @@ impl Inner {
         };
         cluster.engine.set_too_few_in_sync(has_too_few, waiting);
         let gate = &cluster.engine.gate;
-        let holds_writes = has_too_few || self.newcomers.are_awaited();
+        // A spare refuses writes too, but it logs its own changes, such as a flush. No replica will ever confirm those, so
+        // waiting would close each subscriber at its next message.
+        let holds_writes = (has_too_few && !self.is_spare) || self.newcomers.are_awaited();
         if !self.holds_replies || (self.awaited.is_empty() && !holds_writes) {
             if std::mem::take(&mut self.is_on) {
                 gate.turn_off(GateSource::InSyncReplicas);
