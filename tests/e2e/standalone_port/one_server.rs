@@ -20,6 +20,11 @@ fn three_shards() -> Result<Cluster> {
     Cluster::start(Setup::standalone(3, 0))
 }
 
+/// A pop may overtake a waiter after a second, which a busy machine can need to serve it. Here a starved waiter stalls the pop instead.
+fn three_shards_with_lasting_promises() -> Result<Cluster> {
+    Cluster::start(Setup::standalone(3, 0).directive("cluster-waiter-promise-time", "600000"))
+}
+
 fn distributed_requests(cluster: &Cluster) -> Result<u64> {
     let of_node = |node| number(&mut own_port(cluster, node)?, "cluster", "transactions_committed");
     (0..cluster.count()).map(of_node).sum()
@@ -134,7 +139,7 @@ fn a_blocked_client_is_listed_and_unblocked_on_any_shard() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn the_oldest_waiter_is_served_first() -> Result<()> {
-    let cluster = three_shards()?;
+    let cluster = three_shards_with_lasting_promises()?;
     let mut clients = [0, 1, 2]
         .map(|node| cluster.connect_standalone(node))
         .into_iter()
@@ -187,8 +192,7 @@ fn the_oldest_waiter_is_served_first() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn competing_pops_do_not_starve_a_waiter() -> Result<()> {
-    // On a busy machine, the usual second can pass before a waiter is served. A starved waiter now stalls the pops instead.
-    let cluster = Cluster::start(Setup::standalone(3, 0).directive("cluster-waiter-promise-time", "600000"))?;
+    let cluster = three_shards_with_lasting_promises()?;
     let (first, second) = (
         &mut cluster.connect_standalone(0)?,
         &mut cluster.connect_standalone(1)?,
