@@ -146,7 +146,7 @@ impl Gate {
             .then(|| self.has[source as usize].load(Ordering::Acquire))
     }
 
-    /// Returns the *era*, a counter that increases with each role change. It changes only while all stripes are locked.
+    /// Returns the *era*, a counter that increases with each role change. It changes only while no write can begin.
     #[inline]
     pub fn era(&self) -> u64 {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
@@ -271,7 +271,7 @@ impl Gate {
     }
 
     /// Records a role change. Replies still waiting for replicas are never sent, and their connections are closed. All
-    /// stripes must be locked.
+    /// stripes must be locked, unless the server already refuses writes.
     pub fn end_era(&self) {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));

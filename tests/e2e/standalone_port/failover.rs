@@ -365,6 +365,44 @@ fn requests_fail_when_no_primary_comes_back() -> Result<()> {
 }
 
 #[test]
+fn a_waiting_write_is_not_acknowledged_when_its_primary_becomes_a_spare() -> Result<()> {
+    let setup = Setup::standalone(1, 1)
+        .directive("cluster-node-timeout", "60000")
+        .directive("min-in-sync-replicas", "1")
+        .directive("replica-lag-max", "60000");
+    let mut cluster = Cluster::start(setup)?;
+    // These two keep the majority.
+    for _ in 0..2 {
+        let voter = cluster.add_node(&[])?;
+        cluster.meet(voter, 0)?;
+    }
+    let owner = &mut own_port(&cluster, 0)?;
+    wait_until("there are three voters", || {
+        Ok(cluster[0]
+            .text(&["CLUSTER", "INFO"])?
+            .contains("cluster_raft_voters:3"))
+    })?;
+    let (mut writer, replica) = (cluster.connect_standalone(0)?, cluster.id(1).to_owned());
+    cluster.stop(1)?;
+    writer.send(&["SET", "a", "1"])?;
+    wait_until("the write has run", || {
+        Ok(cluster[0]
+            .text(&["INFO", "commandstats"])?
+            .contains("cmdstat_set:"))
+    })?;
+    cluster.kill(1);
+    for line in [
+        &format!("CLUSTER FORGET {replica}"),
+        "CLUSTER DELSLOTSRANGE 0 16383",
+    ] {
+        wait_until(line, || Ok(!owner.command(line)?.is_error()))?;
+    }
+    let reply = writer.receive();
+    ensure!(reply.is_err(), "{reply:?}");
+    Ok(())
+}
+
+#[test]
 #[ignore = "slow"]
 fn writes_wait_for_a_required_replica() -> Result<()> {
     let setup = Setup::standalone(1, 2)

@@ -505,7 +505,11 @@ impl Inner {
         // waiting would close each subscriber at its next message.
         let holds_writes = (has_too_few && !self.is_spare) || self.newcomers.are_awaited();
         if !self.holds_replies || (self.awaited.is_empty() && !holds_writes) {
-            if std::mem::take(&mut self.is_on) {
+            let was_on = std::mem::take(&mut self.is_on);
+            if was_on && self.holds_replies && has_too_few {
+                // This node has just become a spare. Writes that still wait for a replica must never be acknowledged.
+                gate.end_era();
+            } else if was_on {
                 gate.turn_off(GateSource::InSyncReplicas);
             }
         } else {
