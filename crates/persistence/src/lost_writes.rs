@@ -148,11 +148,14 @@ fn marker(snapshot: &Path) -> PathBuf {
 }
 
 /// Sets the old snapshot aside if it holds dropped data. Marks the new one if an append-only file exists that is not being
-/// written. Call this after the snapshot's point in time is chosen, and before its file is written.
+/// written, or that a forced shutdown leaves incomplete. Call this after the snapshot's point in time is chosen, and before its file is written.
 pub(crate) fn prepare_save(persistence: &Persistence, snapshot: &Path) -> io::Result<()> {
     let (fs, dir) = (&*persistence.saving.fs, directory_of(snapshot));
     keep_dropped_snapshot(persistence, snapshot)?;
-    if persistence.aof.state() == AofState::On || !has_aof(persistence, dir).unwrap_or(true) {
+    let engine = &persistence.engine;
+    let stays_incomplete = engine.shutdown_elapsed().is_some() && engine.aof_error().is_some();
+    let is_written = persistence.aof.state() == AofState::On && !stays_incomplete;
+    if is_written || !has_aof(persistence, dir).unwrap_or(true) {
         return Ok(());
     }
     if !fs.exists(&marker(snapshot))? {
@@ -173,7 +176,11 @@ pub(crate) fn keep_snapshot(persistence: &Persistence) -> io::Result<()> {
     if !fs.exists(&marker(&snapshot))? {
         return Ok(());
     }
-    set_snapshot_aside(fs, &snapshot, "was saved while the append only file was off")?;
+    set_snapshot_aside(
+        fs,
+        &snapshot,
+        "was saved while the append only file was off or failing",
+    )?;
     unmark_snapshot(persistence);
     Ok(())
 }
