@@ -160,6 +160,28 @@ fn writes_and_syncs_that_fail() -> Result<()> {
     Ok(())
 }
 
+#[test]
+#[ignore = "needs strace"]
+fn the_snapshot_of_a_forced_shutdown_outlasts_the_incomplete_aof() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let options = options("everysec").directive("dir", &dir.path().to_string_lossy());
+    let server = Server::start(Role::Subject, &options)?;
+    let (mut client, mut writer) = (server.connect()?, server.connect()?);
+    ensure!(accepts_writes(&mut client)?);
+    let fault = Failing::begin(&server, "write", Some(&increment(dir.path())?), "error=EIO")?;
+    writer.send(&["SET", "unwritten", "1"])?;
+    until("the error is noted", &server, || {
+        Ok(persistence(&mut client, "aof_last_write_status")? == "err")
+    })?;
+    ensure!(client.command("SHUTDOWN SAVE FORCE").is_err());
+    server.wait_for_end()?;
+    fault.abandon();
+    let _restarted = Server::start(Role::Subject, &options)?;
+    let kept = std::fs::read(dir.path().join("dump.rdb.lost-writes"))?;
+    ensure!(String::from_utf8_lossy(&kept).contains("unwritten"));
+    Ok(())
+}
+
 /// Checks that with `appendfsync always`, the server replies to a write only after the write is on disk.
 #[test]
 #[ignore = "needs unshare"]
