@@ -182,6 +182,17 @@ fn restricts_tracing() -> bool {
     std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").is_ok_and(|scope| scope.trim() != "0")
 }
 
+/// Returns `true` if the primary of `slot` has restarted without its replicas, and reports that it is not ready. It is alive,
+/// so the cluster stays up, and the other nodes serve their own slots.
+fn is_unconfirmed_and_unready(run: &Run<'_>, slot: u16) -> bool {
+    let owner = run.layout.shards.iter().find(|shard| shard.owns(slot));
+    run.events.steps.contains(&"unconfirmed-primary")
+        && owner.is_some_and(|shard| {
+            let status = http_status(run.machines.cluster.admin_address(shard.primary), "/readyz");
+            run.events.endings.contains_key(&shard.primary) && status.is_ok_and(|status| status == 503)
+        })
+}
+
 /// A shard with a replica must serve again although one node stays away. Any other shard may stay down, but a node must
 /// not claim to be ready while it cannot serve.
 fn await_service(run: &mut Run<'_>, _: &Step, _: usize) -> Result<bool> {
@@ -235,6 +246,8 @@ fn await_service(run: &mut Run<'_>, _: &Step, _: usize) -> Result<bool> {
                             "one node is away"
                         }
                     );
+                } else if is_unconfirmed_and_unready(run, slot) {
+                    continue;
                 } else if http_status(run.machines.cluster.admin_address(node), page)
                     .is_ok_and(|status| status == 200)
                 {
