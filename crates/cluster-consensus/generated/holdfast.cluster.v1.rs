@@ -369,7 +369,7 @@ pub struct Status {
     /// it has held a lease as primary of this epoch since it started, so its data is authoritative
     #[prost(bool, tag = "9")]
     pub admitted: bool,
-    /// where its data came from: 0 loading, 1 empty, 2 snapshot, 3 append-only file, 4 memory
+    /// where its data came from: 0 loading, 1 empty, 2 snapshot, 3 append-only file, 4 memory, 5 snapshot of its own group
     #[prost(uint32, tag = "10")]
     pub source: u32,
     /// the replication history that `offset` belongs to

@@ -241,7 +241,8 @@ pub(crate) fn decode_report(status: &proto::Status) -> DataPlaneReport {
             2 => DataSource::Snapshot,
             3 => DataSource::AppendOnlyFile,
             4 => DataSource::Memory,
-            0 | 5.. => DataSource::Loading,
+            5 => DataSource::OwnSnapshot,
+            0 | 6.. => DataSource::Loading,
         },
         position: DataPosition {
             history: status.history,

@@ -18,7 +18,7 @@ use crate::state::{ClusterState, DataPosition, FailoverKind, FailoverProfile, Ha
 /// The priority of a replica that has too little memory for its data. It is promoted only if no other is in sync.
 pub const LAST_RESORT_PRIORITY: u32 = u32::MAX;
 
-/// Where a node's data set came from.
+/// Where a node's data set came from. A status message carries the variant's number, so add new ones at the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataSource {
     /// The node is still loading its files.
@@ -26,13 +26,15 @@ pub enum DataSource {
     Loading,
     /// The node has no data.
     Empty,
-    /// A snapshot, which lacks all writes since the save.
+    /// A snapshot, which lacks all writes since the save. It may be of another node group.
     Snapshot,
     /// The append-only file, which has every write that the node has acknowledged. The exceptions are a power failure
     /// and a directory that was restored from a copy.
     AppendOnlyFile,
     /// The node has served or replicated the data since it started.
     Memory,
+    /// A snapshot that was saved by a primary of the node's present group.
+    OwnSnapshot,
 }
 
 /// What a node reports about its data set, several times per lease period.
@@ -152,10 +154,11 @@ pub fn elect(
             had_all: id == group.primary || group.in_sync.contains(&id),
         })
         .collect();
-    let contenders: Vec<Contender<'_>> = members
+    let mut contenders: Vec<Contender<'_>> = members
         .iter()
         .filter_map(|member| contender(group, member))
         .collect();
+    discount_replaced_primaries(group, &mut contenders);
     let Some(best) = contenders
         .iter()
         .filter(|c| c.member.is_primary || (c.report.priority > 0 && c.length.is_some()))
@@ -194,6 +197,29 @@ pub fn elect(
     }
 }
 
+/// If the primary has saved writes after its promotion, but has not recorded its history, no member outside the in-sync set counts as
+/// longer. A replaced primary may be at a higher offset, with writes that the group has discarded.
+fn discount_replaced_primaries(group: &NodeGroup, contenders: &mut [Contender<'_>]) {
+    let lineage = &group.lineage;
+    let has_saved_new_history = |contender: &&Contender<'_>| {
+        let DataPlaneReport { source, position, .. } = contender.report;
+        contender.member.is_primary
+            && source == DataSource::OwnSnapshot
+            && lineage.handover != Handover::None
+            && lineage.length(position).is_none()
+            && position.offset > lineage.start()
+    };
+    if let Some(length) = contenders
+        .iter()
+        .find(has_saved_new_history)
+        .map(|primary| primary.length)
+    {
+        for other in contenders.iter_mut().filter(|other| !other.member.had_all) {
+            other.length = other.length.min(length);
+        }
+    }
+}
+
 fn contender<'m>(group: &NodeGroup, member: &'m Member) -> Option<Contender<'m>> {
     let Presence::Present(report) = member.presence else {
         return None;
@@ -213,14 +239,22 @@ fn contender<'m>(group: &NodeGroup, member: &'m Member) -> Option<Contender<'m>>
         }
         // The file does not record a position, for example because Redis wrote it.
         DataSource::AppendOnlyFile if member.had_all && report.position.history == 0 => Some(u64::MAX),
+        // The group has stopped before its primary could record its history.
+        DataSource::OwnSnapshot if member.is_primary => {
+            Some(lineage.length(report.position).unwrap_or(report.position.offset))
+        }
         // A snapshot may be older than the member's move from another node group, whose offsets say nothing here.
-        DataSource::Snapshot if lineage.current != 0 && lineage.length(report.position).is_none() => {
+        DataSource::Snapshot | DataSource::OwnSnapshot
+            if lineage.current != 0 && lineage.length(report.position).is_none() =>
+        {
             member.had_all.then_some(0)
         }
         // An unknown history of the primary is new. An unknown history of a replica may belong to another node group.
-        DataSource::Snapshot | DataSource::AppendOnlyFile | DataSource::Memory => lineage
-            .length(report.position)
-            .or(member.had_all.then_some(report.position.offset)),
+        DataSource::Snapshot | DataSource::OwnSnapshot | DataSource::AppendOnlyFile | DataSource::Memory => {
+            lineage
+                .length(report.position)
+                .or(member.had_all.then_some(report.position.offset))
+        }
     };
     Some(Contender {
         member,

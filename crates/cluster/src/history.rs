@@ -86,6 +86,11 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
         DataSource::Empty
     } else if files.is_aof {
         DataSource::AppendOnlyFile
+    } else if view
+        .my_node_group()
+        .is_some_and(|group| files.is_of_shard(&group.id.to_string()))
+    {
+        DataSource::OwnSnapshot
     } else {
         DataSource::Snapshot
     };
@@ -108,13 +113,7 @@ pub(crate) fn may_lack_keys(cluster: &Cluster) -> bool {
 pub(crate) fn has_caught_up(cluster: &Cluster, position: DataPosition) -> bool {
     let view = cluster.view();
     let has_reached_start = view.my_node_group().is_some_and(|group| {
-        let start = group
-            .lineage
-            .branches
-            .iter()
-            .map(|branch| branch.end.offset)
-            .max();
-        group.lineage.is_current(position.history) && position.offset >= start.unwrap_or(0)
+        group.lineage.is_current(position.history) && position.offset >= group.lineage.start()
     });
     cluster
         .origin
@@ -219,8 +218,10 @@ pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<()
     let mut saved = cluster.origin.saved.lock();
     // Nothing shows that another node has the keys of files whose replication ID this group never recorded. They remain after two
     // restarts in a row, or after a restart between a move from another group and its sync.
-    let is_unknown = matches!(source, DataSource::Snapshot | DataSource::AppendOnlyFile)
-        && lineage.length(position).is_none()
+    let is_unknown = matches!(
+        source,
+        DataSource::Snapshot | DataSource::OwnSnapshot | DataSource::AppendOnlyFile
+    ) && lineage.length(position).is_none()
         && !cluster.engine.keyspace.is_empty();
     // A recovery may have undone a failover, or a change of the in-sync set. Any write beyond the lineage may then be acknowledged.
     let has_seen_recovery = cluster.origin.has_seen_recovery.load(Ordering::Acquire);

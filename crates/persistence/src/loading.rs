@@ -92,6 +92,15 @@ pub struct LoadedFiles {
     pub is_from_cluster: bool,
     /// The replication ID and offset of the data, if the files record them.
     pub position: Option<(ReplId, u64)>,
+    /// The ID of the shard whose primary has saved the loaded snapshot, in hexadecimal digits.
+    pub shard: Option<[u8; 40]>,
+}
+
+impl LoadedFiles {
+    /// Returns `true` if the loaded snapshot is known to hold the data of the shard with this ID.
+    pub fn is_of_shard(&self, id: &str) -> bool {
+        self.shard.is_some_and(|shard| shard == id.as_bytes())
+    }
 }
 
 /// The progress of the running load operation, and statistics from the previous one.

@@ -383,6 +383,20 @@ fn has_cluster_data(persistence: &Persistence) -> bool {
     })
 }
 
+/// Returns the ID of this node's shard if the data is that of its primary. An election can then trust the snapshot's offset,
+/// even if the cluster has not recorded its replication ID.
+fn shard_of_data(persistence: &Persistence) -> Option<String> {
+    let routing = persistence.engine.routing.get()?;
+    let view = routing.view();
+    let group = view.my_node_group()?;
+    let id = group.id.to_string();
+    // Until the node has served or replicated, it has only the data of its files.
+    let has_joined = routing.has_joined.load(Ordering::Acquire);
+    let is_primary = view.is_primary() && (has_joined || routing.is_up(&persistence.engine.config, &view));
+    let is_own = is_primary || (!has_joined && persistence.loading.at_start.lock().is_of_shard(&id));
+    is_own.then_some(id)
+}
+
 /// Writes everything that precedes the keys in a snapshot file. All stripes must be locked.
 pub fn begin_file(
     persistence: &Persistence,
@@ -434,6 +448,9 @@ pub fn begin_file(
     file.aux("holdfast-ver", VERSION.as_bytes());
     if has_cluster_data(persistence) {
         file.aux("holdfast-cluster", b"1");
+    }
+    if let Some(shard) = shard_of_data(persistence) {
+        file.aux("holdfast-shard", shard.as_bytes());
     }
     if notes.content == SnapshotContent::Nothing {
         return file;

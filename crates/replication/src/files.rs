@@ -77,6 +77,7 @@ fn load_snapshot(replication: &Replication) -> Result<bool, StartError> {
     let mut files = persistence.loading.at_start.lock();
     files.position = loaded.as_ref().and_then(Loaded::place);
     files.is_from_cluster = loaded.as_ref().is_some_and(|loaded| loaded.is_from_cluster);
+    files.shard = loaded.as_ref().and_then(|loaded| loaded.shard);
     Ok(loaded.is_some())
 }
 

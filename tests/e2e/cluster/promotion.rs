@@ -436,6 +436,38 @@ fn a_snapshot_of_another_shard_does_not_win() -> Result<()> {
 }
 
 #[test]
+fn a_snapshot_wins_although_its_history_is_not_recorded() -> Result<()> {
+    let mut shard = start_shard(&[("rdbchecksum", "no"), ("rdbcompression", "no")])?;
+    shard[REPLICA].ok("SAVE")?;
+    shard.kill(REPLICA);
+    set(&shard[PRIMARY], "k", "second")?;
+    shard[PRIMARY].ok("SAVE")?;
+    let id = info(&mut shard[PRIMARY].connect()?, "replication", "master_replid")?;
+    shard.kill(PRIMARY);
+    // A primary leaves such a file if all nodes stop right after its promotion.
+    let path = shard.data_dir(PRIMARY).join("dump.rdb");
+    let mut snapshot = std::fs::read(&path)?;
+    let at = snapshot
+        .windows(id.len())
+        .position(|bytes| bytes == id.as_bytes());
+    snapshot[at.context("the replication ID")?..][..id.len()].fill(b'a');
+    std::fs::write(&path, snapshot)?;
+    shard.restart_on_new_port(REPLICA)?;
+    shard.restart_on_new_port(PRIMARY)?;
+    wait_until("a node follows", || {
+        let follows = |node: &Node| {
+            anyhow::Ok(
+                node.text(&["INFO", "replication"])?
+                    .contains("master_link_status:up"),
+            )
+        };
+        Ok(follows(&shard[PRIMARY])? || follows(&shard[REPLICA])?)
+    })?;
+    ensure!(shard.primary_of(REPLICA)? == Some(PRIMARY), "the replica has won");
+    ensure_serves(&shard[PRIMARY], "second")
+}
+
+#[test]
 fn a_primary_whose_aof_lacks_its_last_writes_waits_for_a_paused_replica() -> Result<()> {
     let mut shard = start_shard(&[
         AOF,

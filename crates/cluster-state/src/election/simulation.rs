@@ -385,3 +385,49 @@ fn a_longer_replica_that_cannot_be_promoted_blocks_an_outdated_primary() {
         );
     }
 }
+
+#[test]
+fn a_new_primary_resumes_from_the_snapshot_of_its_unrecorded_history() {
+    // The old primary is behind after a planned failover. After an automatic one, it may be ahead with discarded writes.
+    for (source, old_offset, winner) in [
+        (DataSource::OwnSnapshot, 100, 1),
+        (DataSource::OwnSnapshot, 200, 1),
+        (DataSource::Snapshot, 100, 0),
+    ] {
+        let mut simulation = Simulation::new(2, None);
+        let (fence, add, remove) = (simulation.group().fence(), vec![id(1)], Vec::new());
+        let (history, parent) = (7, DataPosition::default());
+        simulation.apply(ClusterEntry::History {
+            fence,
+            history,
+            parent,
+        });
+        simulation.apply(ClusterEntry::InSync { fence, add, remove });
+        simulation.apply(ClusterEntry::Failover {
+            fence,
+            to: id(1),
+            kind: FailoverKind::Automatic,
+            incarnation: 1,
+        });
+        let presence = |node| {
+            let reports = [
+                (DataSource::OwnSnapshot, 7, old_offset),
+                (source, 8, 150),
+                (DataSource::Empty, 0, 0),
+            ];
+            let (source, history, offset) = reports[member(node)];
+            Presence::Present(DataPlaneReport {
+                source,
+                position: DataPosition { history, offset },
+                ready: false,
+                priority: 100,
+            })
+        };
+        let expected = match winner {
+            1 => Verdict::Resume,
+            _ => Verdict::Promote(id(winner), FailoverKind::Lossy),
+        };
+        let verdict = elect(&simulation.state, simulation.group(), presence, 0);
+        assert_eq!(verdict, expected, "{source:?} {old_offset}");
+    }
+}

@@ -76,6 +76,15 @@ impl Lineage {
         Some(position.offset.min(branch.end.offset))
     }
 
+    /// Returns the offset at which the newest recorded history begins.
+    pub fn start(&self) -> u64 {
+        self.branches
+            .iter()
+            .map(|branch| branch.end.offset)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Returns `true` if a copy at `position` may hold acknowledged writes that the group has lost.
     pub fn has_lost_writes(&self, position: DataPosition) -> bool {
         self.branch(position.history)

@@ -199,6 +199,7 @@ pub fn resume_aof(persistence: &Arc<Persistence>, mut dir: AofDir, end: AofEnd) 
         must_end_position: is_standalone && may_be_from_cluster,
         is_from_cluster: end.is_from_cluster,
         position: end.place.map(|place| (place.id, place.offset)).or(end.position),
+        shard: None,
     };
     persistence.engine.cold.tier.note_resumed_aof();
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.

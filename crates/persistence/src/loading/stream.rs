@@ -152,6 +152,8 @@ pub struct Loaded {
     pub aof_base: bool,
     /// True if the RDB has the `holdfast-cluster` aux field, which says that the data belongs to a cluster.
     pub is_from_cluster: bool,
+    /// The `holdfast-shard` aux field. See [`LoadedFiles::shard`](super::LoadedFiles::shard).
+    pub shard: Option<[u8; 40]>,
     /// The loader may read past the end of the RDB. This field holds those extra bytes.
     pub rest: Vec<u8>,
 }
@@ -471,6 +473,7 @@ fn note(item: RdbItem, loaded: &mut Loaded, options: &LoadOptions, progress: &Lo
         b"repl-stream-db" => loaded.repl_stream_db = text.parse().ok(),
         b"aof-base" => loaded.aof_base = text != "0",
         b"holdfast-cluster" => loaded.is_from_cluster = true,
+        b"holdfast-shard" => loaded.shard = text.as_bytes().try_into().ok(),
         _ => {}
     }
 }
