@@ -280,7 +280,10 @@ def new_password():
     for pod in run("kubectl", "get", "pods", "-l", "app.kubernetes.io/instance=cache", "-o", "name").split():
         operate("kubectl", "exec", pod, "--", "as-admin", "redis-cli", "CLIENT", "KILL", "USER", "default")
     assert_closed(earlier)
-    refused("ACL SETUSER", "helm", "rollback", "cache", str(revision))
+    refused("shows as deployed", "helm", "rollback", "cache", str(revision))
+    history = json.loads(run("helm", "history", "cache", "--output=json"))
+    [deployed] = [entry["revision"] for entry in history if entry["status"] == "deployed"]
+    helm("rollback", "cache", str(deployed))
 
 
 def tls():
