@@ -210,6 +210,13 @@ impl WriteStops {
         self.has(LOG_CLOSED)
     }
 
+    /// Returns `true` if CLUSTER FAILOVER has closed the log. It does that with all stripes locked, so no running command has written.
+    #[cold]
+    pub(crate) fn is_closed_for_cluster_failover(&self) -> bool {
+        let has_closed = |stop: &PausedStop| stop.has_closed_log && stop.cause == StopCause::ClusterFailover;
+        self.paused.read().iter().any(has_closed)
+    }
+
     /// Returns `true` if the server is writing its last files.
     pub fn is_in_final_save(&self) -> bool {
         self.has(FINAL_SAVE)

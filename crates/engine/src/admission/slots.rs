@@ -56,10 +56,14 @@ pub fn mark_admitted(w: &mut Worker) {
 /// taken over the slot. The keys must still be locked.
 ///
 /// A role lease that expires meanwhile is harmless. A read takes effect at the time of its admission, and the reply to a
-/// write waits for the in-sync replicas, which are the only nodes that can have taken over.
+/// write waits for the in-sync replicas, which are the only nodes that can have taken over. So is a lease that a planned
+/// failover ends, because only reads still run then.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
     if !router.reader.seen().is_primary() || router.routing.plane().has_slot_lease() {
+        return None;
+    }
+    if w.engine.write_stops.is_closed_for_cluster_failover() {
         return None;
     }
     if writes {

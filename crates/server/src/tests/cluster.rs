@@ -9,6 +9,7 @@ use holdfast_cluster::testing::{ENDLESS_LEASE, InMemoryControlPlane};
 use holdfast_cluster_state::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
 use holdfast_cluster_state::{MigrationId, NodeGroupId, NodeId, SlotSet};
 use holdfast_config::Param;
+use holdfast_engine::write_stop::{StopCause, WriteStop};
 use holdfast_replication::ConfiguredRole;
 
 use super::*;
@@ -662,6 +663,32 @@ fn reads_end_with_the_lease_unless_they_are_allowed() {
     for lease_checks in 0..3 {
         node.lease.store(lease_checks, Ordering::SeqCst);
         node.check(&mut s, &[("GET a", "$1 1 ")]);
+    }
+}
+
+#[test]
+fn a_read_is_answered_if_a_planned_failover_ends_the_lease_meanwhile() {
+    for (line, done) in [
+        ("GET a", "$1 1 "),
+        ("MULTI\nSELECT 0\nGET a\nEXEC", "+OK +QUEUED +QUEUED *2 +OK $1 1 "),
+    ] {
+        let mut answered_without_lease = 0;
+        for lease_checks in 0..100 {
+            let mut node = Node::new();
+            let mut s = node.fixture.session();
+            node.check(&mut s, &[("SET a 1", "+OK ")]);
+            let stop = WriteStop::new(&s.engine, StopCause::ClusterFailover);
+            stop.close_log();
+            node.lease.store(lease_checks, Ordering::SeqCst);
+            let reply = node.fixture.run(&mut s, line);
+            assert!(!reply.ends_with(LATE), "{line} after {lease_checks}");
+            answered_without_lease += usize::from(reply == done && node.lease.load(Ordering::SeqCst) == 0);
+            if node.lease.load(Ordering::SeqCst) > 0 {
+                break;
+            }
+        }
+        // In one run, the lease lasts exactly until the last check. In another, that check misses it.
+        assert!(answered_without_lease >= 2, "{line}");
     }
 }
 
