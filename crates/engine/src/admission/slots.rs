@@ -56,8 +56,8 @@ pub fn mark_admitted(w: &mut Worker) {
 /// taken over the slot. The keys must still be locked.
 ///
 /// A role lease that expires meanwhile is harmless. A read takes effect at the time of its admission, and the reply to a
-/// write waits for the in-sync replicas, which are the only nodes that can have taken over. So is a lease that a planned
-/// failover ends, because only reads still run then.
+/// write waits for the in-sync replicas, which are the only nodes that can have taken over. A planned failover ends the
+/// slot lease too. That is harmless, because it has closed the log, so only reads still run.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
     if !router.reader.seen().is_primary() || router.routing.plane().has_slot_lease() {
