@@ -134,7 +134,7 @@ impl Run<'_> {
     }
 
     /// Returns `true` if a node has logged `text` since the last call for that text.
-    fn has_logged(&mut self, text: &'static str) -> Result<bool> {
+    pub fn has_logged(&mut self, text: &'static str) -> Result<bool> {
         Ok(self.count_new_log_lines(text)? > 0)
     }
 

@@ -290,6 +290,12 @@ impl<'r> Run<'r> {
         let settled = self.settle();
         self.require(Check::Ending, "the nodes do not settle", settled)?;
         self.note("settled");
+        let discarded = steps::discard_returned_keys(self);
+        self.require(
+            Check::Ending,
+            "the old keys of a slot cannot be discarded",
+            discarded,
+        )?;
         let decided = self.abort_orphaned_transactions();
         self.require(Check::Ending, "a transaction in doubt cannot be decided", decided)?;
         for (workload, name) in workloads.iter().zip(&names) {

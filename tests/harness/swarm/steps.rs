@@ -13,7 +13,7 @@ use nix::unistd::geteuid;
 
 pub(super) use self::faults::{FAULTS, OLD_COPY};
 pub(super) use self::operations::OPERATIONS;
-pub(super) use self::slots::{close_open_slots, is_target_full};
+pub(super) use self::slots::{close_open_slots, discard_returned_keys, is_target_full};
 use super::checks::http_status;
 use super::findings::{Cause, Check};
 use super::run::Run;

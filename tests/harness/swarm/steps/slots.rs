@@ -115,6 +115,22 @@ pub(in crate::swarm) fn close_open_slots(run: &mut Run<'_>) -> Result<()> {
     })
 }
 
+/// Follows the advice of a node that has restarted from files with the keys of a slot that it had given away key by key. That
+/// slot stays open, so requests over shards fail for it.
+pub(in crate::swarm) fn discard_returned_keys(run: &mut Run<'_>) -> Result<()> {
+    if !run.has_logged("Setting them to importing state")? {
+        return Ok(());
+    }
+    for (slot, node, target) in open_slots(run)? {
+        if target.is_none() && run.slots_moved_by_key.contains(&slot) {
+            run.note(&format!("node {node} discards its old keys of slot {slot}"));
+            run.call(node, &format!("CLUSTER FLUSHSLOT {slot}"))?;
+            run.call(node, &format!("CLUSTER SETSLOT {slot} STABLE"))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns `true` if [`close_open_slots`] has failed with OOM, and the data of a primary does fill its `maxmemory`. Redis
 /// refuses the keys then too.
 pub(in crate::swarm) fn is_target_full(run: &Run<'_>, error: &anyhow::Error) -> bool {
