@@ -103,7 +103,7 @@ impl GroupTable {
         if combinations > MAX_GROUPS_PER_ROW {
             return Err(AggregateError::TooManyCombinations(MAX_GROUPS_PER_ROW));
         }
-        let mut chosen = smallvec::from_elem::<usize, 8>(0, step.key_slots.len());
+        let mut chosen = smallvec::SmallVec::<usize, 8>::from_elem(0, step.key_slots.len());
         loop {
             let key = chosen.iter().enumerate().map(|(key, &element)| {
                 choices(key)
