@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum ServiceState {
     /// Nothing is wrong.
     Serving,
-    /// Clients are served, but a node or a replication link is down.
+    /// Clients are served, but a node or a replication link is down, or a slot is importing or migrating.
     Degraded,
     /// Reads are served, but writes fail or wait.
     NoWrites,

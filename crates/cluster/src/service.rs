@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::{ServiceProblem, ServiceReport, ServiceState};
-use holdfast_cluster_state::state::View;
-use holdfast_cluster_state::{NodeId, SLOTS};
+use holdfast_cluster_state::state::{ClusterState, View};
+use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS};
 use holdfast_config::MaxmemoryPolicy;
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
@@ -34,7 +34,7 @@ pub struct ClusterProblems {
     view: Arc<View>,
     /// Number of primaries with slots.
     owners: usize,
-    /// At most one problem for each node, and one without a node for the slots that have no owner.
+    /// At most one problem for each node. Those about slots without an owner and about open slots have no node.
     problems: Vec<ServiceProblem>,
 }
 
@@ -137,11 +137,34 @@ pub async fn problems(cluster: &Cluster) -> ClusterProblems {
             format!("{unassigned} slots have no owner"),
         ));
     }
+    problems.extend(describe_open_slots(&view.state).map(|text| problem(ServiceState::Degraded, text)));
     ClusterProblems {
         view,
         owners,
         problems,
     }
+}
+
+/// Says which slots are marked as importing or migrating, what fails because of that, and what to do.
+pub(crate) fn describe_open_slots(state: &ClusterState) -> Option<String> {
+    let (slot, marks) = state.open_slots.first_key_value()?;
+    let primary = |group: &NodeGroupId| Some(state.name_of(state.node_groups.get(group)?.primary));
+    // A node with leftover keys is an importer too, although nothing moves to it.
+    let mark = match marks.migrating_to.as_ref().and_then(primary) {
+        Some(target) => format!("migrating to {target}"),
+        None => {
+            let importers = Vec::from_iter(marks.importers.iter().filter_map(primary));
+            format!("marked as importing on {}", importers.join(" and "))
+        }
+    };
+    let others = match state.open_slots.len() {
+        1 => String::new(),
+        count => format!(" It is the first of {count} open slots."),
+    };
+    Some(format!(
+        "Slot {slot} is {mark}.{others} An open slot stops the backups of its shard, and the requests over \
+         several shards that use it. If no tool is moving it, see \"Moving slots\" in docs/guide/cluster.md."
+    ))
 }
 
 /// Returns the worst problem that the clients of this node have. Never blocks.

@@ -22,6 +22,11 @@ pub(crate) fn home(view: &View) -> Option<NodeId> {
     Some(view.state.owner(HOME_SLOT)?.primary)
 }
 
+/// Returns the error for a request that has waited too long for a slot that is importing or migrating.
+pub(crate) fn open_slot_error(slot: u16) -> String {
+    format!("TRYAGAIN Slot {slot} is importing or migrating. If that lasts, see 'holdfast cluster status'")
+}
+
 /// Returns the primaries that may have keys. The first is the owner of [`HOME_SLOT`].
 pub(crate) fn primaries(view: &View) -> impl Iterator<Item = NodeId> {
     let groups = view.groups_with_keys().iter();

@@ -261,6 +261,36 @@ fn unowned_slots_and_refused_writes_are_outages() -> Result<()> {
 }
 
 #[test]
+fn the_status_reports_open_slots() -> Result<()> {
+    let nodes = Cluster::start(Setup::standalone(2, 0))?;
+    let importer = &nodes[1];
+    importer.ok("CONFIG SET cluster-announce-human-nodename beta")?;
+    let wait_for_status = |text: &str| {
+        wait_for(text, || {
+            Ok(tool(&nodes[0], "status")
+                .ok()
+                .filter(|status| status.contains(text)))
+        })
+    };
+    importer.ok(&format!("CLUSTER SETSLOT 7 IMPORTING {}", nodes.id(0)))?;
+    let status = wait_for_status("Slot 7 is marked as importing on beta. An open slot")?;
+    assert!(
+        status.starts_with("UP: Clients are being served, but"),
+        "{status}"
+    );
+    assert!(!status.contains("Nothing is moving"), "{status}");
+    importer.ok(&format!("CLUSTER SETSLOT 9 IMPORTING {}", nodes.id(0)))?;
+    wait_for_status("the first of 2 open slots")?;
+    nodes[0].ok(&format!("CLUSTER SETSLOT 7 MIGRATING {}", nodes.id(1)))?;
+    wait_for_status("Slot 7 is migrating to beta.")?;
+    nodes[0].ok("CLUSTER SETSLOT 7 STABLE")?;
+    importer.ok("CLUSTER SETSLOT 7 STABLE")?;
+    importer.ok("CLUSTER SETSLOT 9 STABLE")?;
+    wait_for_status("UP: Clients are being served.\n2 shards on 2 nodes. Nothing is moving.")?;
+    Ok(())
+}
+
+#[test]
 fn the_health_check_sees_an_outage_through_the_standalone_port() -> Result<()> {
     let nodes = Cluster::start(Setup::standalone(1, 0))?;
     let address = nodes.standalone_address(0);

@@ -229,7 +229,10 @@ fn a_request_that_waits_too_long_for_an_open_slot_names_it() -> Result<()> {
             &[("CONFIG SET cluster-node-timeout 2000", "+OK")],
         )?;
         let steps = [
-            ("DEL b {b}missing", "-TRYAGAIN Slot 3300 is being moved"),
+            (
+                "DEL b {b}missing",
+                "-TRYAGAIN Slot 3300 is importing or migrating",
+            ),
             ("EXISTS b", ":1"),
         ];
         expect(&mut cluster.connect_standalone(node)?, &steps)?;

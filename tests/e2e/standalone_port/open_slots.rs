@@ -167,7 +167,7 @@ fn requests_that_wait_for_each_other_time_out_together() -> Result<()> {
     }
     for (client, request) in clients.iter_mut().zip(&requests) {
         let reply = next(client)?;
-        ensure!(reply.starts_with("-TRYAGAIN"), "{request}: {reply}");
+        ensure!(reply.starts_with("-TRYAGAIN Slot 3300 "), "{request}: {reply}");
         let waited = began.elapsed();
         ensure!(waited < 2 * TIMEOUT, "{request} fails only after {waited:?}");
     }

@@ -71,6 +71,9 @@ pub fn events(events: &[Event]) -> Report {
 /// Says whether clients are being served, and if not, why.
 pub fn service(status: &Status) -> String {
     let heading = match status.unserved_slots {
+        0 if status.open_slots.is_some() => {
+            "UP: Clients are being served, but some requests may fail.".to_owned()
+        }
         0 => "UP: Clients are being served.".to_owned(),
         SLOTS => "DOWN: Clients are not being served.".to_owned(),
         slots => format!("PARTLY DOWN: Clients are not being served on {slots} of {SLOTS} slots."),
@@ -87,6 +90,7 @@ pub fn summary(status: &Status) -> String {
         _ if status.leader.is_none() => {
             "This node knows no leader: a majority of the voters may be down.".into()
         }
+        State::Off | State::Steady if status.open_slots.is_some() => "A slot is open.".into(),
         State::Off | State::Steady => "Nothing is moving.".into(),
         State::Working => "A change is in progress.".into(),
         State::Paused => "Changes are paused until 'holdfast cluster resume'.".into(),
@@ -119,6 +123,7 @@ pub fn summary(status: &Status) -> String {
         format!("{shards} on {nodes}{down}. {state}"),
         format!("Shape: {shape}."),
     ];
+    lines.extend(status.open_slots.clone());
     let versions = BTreeSet::from_iter(status.nodes.iter().filter_map(|node| node.version.as_deref()));
     if versions.len() > 1 {
         lines.push(format!(

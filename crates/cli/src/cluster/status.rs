@@ -15,6 +15,8 @@ pub struct Status {
     pub serving: bool,
     pub unserved_slots: u16,
     pub outages: Vec<String>,
+    /// Describes the slots that are importing or migrating, if there are any.
+    pub open_slots: Option<String>,
     pub state: State,
     pub shape: Option<Shape>,
     pub paused: bool,

@@ -112,6 +112,7 @@ impl Survey {
             "serving": unserved_slots == 0,
             "unserved_slots": unserved_slots,
             "outages": outages,
+            "open_slots": service::describe_open_slots(state),
             "state": summary,
             "shape": intent.shape.map(|shape| json!({
                 "replicas": shape.replicas,

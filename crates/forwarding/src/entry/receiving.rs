@@ -19,6 +19,7 @@ use holdfast_engine::worker::Worker;
 use super::queue::{Destination, Request, Stage};
 use super::sending::invalidate_cache;
 use super::{Entry, Pace, RemoteGuest};
+use crate::placement::open_slot_error;
 use crate::wire::{Blocked, DISCONNECT, MIN_STREAMED_BYTES, ROLE_CHANGED, Refused, Stall, UNKNOWN_OUTCOME};
 use crate::{local, scripts};
 
@@ -298,10 +299,7 @@ impl Entry {
                 if let Destination::Slot(slot) = request.destination
                     && view.state.open_slots.contains_key(&slot)
                 {
-                    let error = format!(
-                        "TRYAGAIN Slot {slot} is being moved key by key. Let that finish, or run redis-cli --cluster fix"
-                    );
-                    self.delay_or_fail(session, &error);
+                    self.delay_or_fail(session, &open_slot_error(slot));
                 } else {
                     self.note_outage(session, "a slot is not served");
                 }

@@ -190,7 +190,7 @@ impl Guest {
             Some(Err(Stop::Error(error))) => {
                 return self.fail_spanning(&spanning.denial.unwrap_or(error), is_exec, w);
             }
-            Some(Err(Stop::TimedOut(error))) => return self.fail_spanning(error, is_exec, w),
+            Some(Err(Stop::TimedOut(error))) => return self.fail_spanning(&error, is_exec, w),
         };
         let queue = session.multi.take().filter(|_| is_exec).map(|multi| multi.queue);
         if is_exec {

@@ -26,7 +26,7 @@ use super::effects::Effects;
 use super::messages::{self, Commands, Key, Outcome, Ownership, ReadPart, ReadResult, Rejection, Step};
 use super::participant::TOO_LARGE;
 use super::{MIN_REQUEST_BYTES, max_request_bytes, still_fits, with_worker};
-use crate::placement::HOME_SLOT;
+use crate::placement::{HOME_SLOT, open_slot_error};
 use crate::wire;
 
 const TIMED_OUT: &str = "TRYAGAIN The request over several shards did not end within cluster-transaction-timeout. It has had no effect";
@@ -48,7 +48,7 @@ pub(crate) enum Stop {
     /// The request has had no effect, because an older blocked client must be served first.
     Promised,
     /// The request has had no effect, because it has waited for too long. Holds the error reply.
-    TimedOut(&'static str),
+    TimedOut(String),
     /// The request has had no effect, and must wait on another node, because this one has given up its last slot.
     Drained,
     /// The request may or may not have taken effect.
@@ -141,8 +141,8 @@ impl From<Failure> for Stop {
                 Ok(Rejection::Error(error)) => Self::Error(error),
                 Err(_) => invalid_reply(),
             },
-            Failure::Held(_) => Self::TimedOut(STILL_HELD),
-            Failure::TimedOut | Failure::Cancelled => Self::TimedOut(TIMED_OUT),
+            Failure::Held(_) => Self::TimedOut(STILL_HELD.to_owned()),
+            Failure::TimedOut | Failure::Cancelled => Self::TimedOut(TIMED_OUT.to_owned()),
             Failure::Full => Self::Error(TOO_LARGE.to_owned()),
         }
     }
@@ -349,10 +349,19 @@ impl<'a> Attempt<'a> {
     pub(super) async fn next_replies(&mut self) -> Result<Replies, Stop> {
         match poll_fn(|cx| self.request.poll_event(cx)).await {
             Some(Event::Continue(replies)) => Ok(replies),
+            Some(Event::Answer(Err(Failure::TimedOut))) if let Some(slot) = self.used_open_slot() => {
+                Err(Stop::TimedOut(open_slot_error(slot)))
+            }
             Some(Event::Answer(result)) => result.map(|()| Replies::new()).map_err(Stop::from),
             Some(Event::Retry) => Err(Stop::Retry),
             None => Err(Stop::Lost),
         }
+    }
+
+    /// Returns an open slot in which the attempt has asked for a key. No participant gives a hold on such a key.
+    fn used_open_slot(&self) -> Option<u16> {
+        let mut slots = self.held.iter().map(|key| key_slot(&key.name));
+        slots.find(|slot| self.view.state.open_slots.contains_key(slot))
     }
 
     fn work(&mut self, group: GroupId, steps: Vec<Planned>, max_reply_bytes: usize) -> Result<Work, Stop> {

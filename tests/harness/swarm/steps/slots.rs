@@ -123,6 +123,11 @@ pub(in crate::swarm) fn discard_returned_keys(run: &mut Run<'_>) -> Result<()> {
     }
     for (slot, node, target) in open_slots(run)? {
         if target.is_none() && run.slots_moved_by_key.contains(&slot) {
+            let status = run.text(node, "CLUSTER STATUS")?;
+            ensure!(
+                status.contains(r#""open_slots":"Slot "#),
+                "the status misses an open slot"
+            );
             run.note(&format!("node {node} discards its old keys of slot {slot}"));
             run.call(node, &format!("CLUSTER FLUSHSLOT {slot}"))?;
             run.call(node, &format!("CLUSTER SETSLOT {slot} STABLE"))?;
