@@ -190,6 +190,11 @@ fn a_client_that_stores_nothing_evicts_no_keys() -> Result<()> {
         }
         ensure!(may_write(&mut writer)?, "{command}");
         assert_eq!(ask::number(&mut writer, "stats", "evicted_keys")?, 0, "{command}");
+        // The clients' share has room for only one such client, and the server needs time to free its names.
+        drop(client);
+        wait_until("the client is gone", || {
+            Ok(ask::number(&mut writer, "clients", "connected_clients")? == 1)
+        })?;
     }
     let mut client = server.connect()?;
     client.send_raw(b"*2\r\n$3\r\nGET\r\n$120000000\r\n")?;
