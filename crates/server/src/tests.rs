@@ -46,6 +46,8 @@ use tokio::runtime::Runtime;
 
 use crate::{Server, parse_command_line};
 
+const HOUR_MS: i64 = 3_600_000;
+
 /// Test fixture with a server, one worker and the garbage queue.
 pub(crate) struct ServerFixture {
     pub server: Arc<Server>,
@@ -53,8 +55,8 @@ pub(crate) struct ServerFixture {
     garbage: Receiver<Vec<Garbage>>,
     /// Runs the tasks that commands start, but only while the fixture waits for a job.
     runtime: Runtime,
-    /// An offset added to the clock, in ms. Tests increase it to simulate the passage of time.
-    pub ahead_ms: i64,
+    /// The time that [`Self::later`] has added to the clocks, in ms.
+    ahead_ms: i64,
 }
 
 impl ServerFixture {
@@ -113,16 +115,13 @@ impl ServerFixture {
         }
     }
 
-    /// Advances the clocks.
+    /// Advances the clocks. Real time passes too, and a busy machine can stall a test for seconds. So use timeouts of
+    /// many minutes, and skip over them.
     fn later(&mut self, ms: i64) {
         self.ahead_ms += ms;
-        self.set_clock();
-        self.w.begin_batch();
-    }
-
-    fn set_clock(&self) {
         let turned = &self.server.engine.clock.turned;
         turned.both_ms.store(self.ahead_ms, Ordering::Relaxed);
+        self.w.begin_batch();
     }
 
     pub fn session(&self) -> Session {
@@ -166,7 +165,6 @@ impl ServerFixture {
     /// Runs commands from `input` until one has to wait, and appends their replies to `out`.
     fn run_batch(&mut self, s: &mut Session, input: &mut &[u8], out: &mut Vec<u8>) -> Flow {
         let _inside = self.runtime.enter();
-        self.set_clock();
         self.w.begin_batch();
         let flow = s.process(input, &mut self.w, usize::MAX);
         out.extend(self.w.reply.take());
@@ -204,12 +202,12 @@ impl ServerFixture {
 fn key_expired_before_watch_does_not_abort_exec() {
     let mut fixture = ServerFixture::new();
     let (mut a, mut b) = (fixture.session(), fixture.session());
-    fixture.run(&mut a, "SET k v PX 10");
-    fixture.ahead_ms = 1_000;
+    fixture.run(&mut a, "SET k v EX 1000");
+    fixture.later(HOUR_MS);
     fixture.run(&mut a, "WATCH k\nMULTI\nPING");
     assert_eq!(fixture.run(&mut a, "EXEC"), "*1 +PONG ");
-    fixture.run(&mut a, "SET k v PX 10");
-    fixture.ahead_ms = 2_000;
+    fixture.run(&mut a, "SET k v EX 1000");
+    fixture.later(HOUR_MS);
     fixture.run(&mut a, "WATCH k\nMULTI\nPING");
     fixture.run(&mut b, "EXISTS k");
     assert_eq!(
@@ -217,8 +215,8 @@ fn key_expired_before_watch_does_not_abort_exec() {
         "*1 +PONG ",
         "its removal changes nothing"
     );
-    fixture.run(&mut a, "SET k v PX 10\nWATCH k\nMULTI\nPING");
-    fixture.ahead_ms = 3_000;
+    fixture.run(&mut a, "SET k v EX 1000\nWATCH k\nMULTI\nPING");
+    fixture.later(HOUR_MS);
     assert_eq!(
         fixture.run(&mut a, "EXEC"),
         "*-1 ",
@@ -230,8 +228,8 @@ fn key_expired_before_watch_does_not_abort_exec() {
 fn swapping_in_an_expired_key_is_not_a_change() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
-    fixture.run(&mut s, "SELECT 1\nSET k v PX 10\nSELECT 0");
-    fixture.ahead_ms = 1_000;
+    fixture.run(&mut s, "SELECT 1\nSET k v EX 1000\nSELECT 0");
+    fixture.later(HOUR_MS);
     fixture.run(&mut s, "WATCH k\nSWAPDB 0 1\nMULTI\nPING");
     assert_eq!(fixture.run(&mut s, "EXEC"), "*1 +PONG ");
 }
@@ -345,17 +343,17 @@ fn throttle_delays_writers_but_not_readers() {
 fn no_keys_are_removed_during_client_pause() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
-    fixture.run(&mut s, "SET k v PX 10\nCLIENT PAUSE 100000 WRITE");
+    fixture.run(&mut s, "SET k v EX 1000\nCLIENT PAUSE 36000000 WRITE");
     let log = fixture.log();
-    fixture.ahead_ms = 1_000;
+    fixture.later(HOUR_MS);
     assert_eq!(fixture.run(&mut s, "GET k\nEXISTS k\nDBSIZE"), "$-1 :0 :1 ");
     assert_eq!(fixture.log(), log);
     fixture.run(&mut s, "CLIENT UNPAUSE");
     assert_eq!(fixture.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
     assert!(fixture.log().ends_with("$3 DEL $1 k "), "{}", fixture.log());
     // Scenario: a transaction runs CLIENT PAUSE WRITE and then SET. The pause must not block that SET.
-    fixture.run(&mut s, "SET k v PX 10");
-    fixture.ahead_ms = 2_000;
+    fixture.run(&mut s, "SET k v EX 1000");
+    fixture.later(HOUR_MS);
     let reply = fixture.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");
     assert!(reply.ends_with("*3 +OK +OK :1 "), "{reply}");
 }
@@ -632,7 +630,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
                 .join(" ")
         };
         if rng.random_bool(0.02) {
-            fixture.ahead_ms += 700;
+            fixture.later(700);
         }
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let mut reply = Vec::new();

@@ -23,7 +23,7 @@ fn filters_of_valkey_choose_connections() {
     fixture.run(&mut b, "CLIENT CAPA redirect other\nSUBSCRIBE x");
     fixture.run(&mut c, "MULTI");
     let mut asker = fixture.session();
-    fixture.ahead_ms = 10_000;
+    fixture.later(HOUR_MS);
     for (filters, expected) in [
         ("NAME alice", &[1][..]),
         ("NOT-NAME alice", &[2, 3, 4]),
@@ -49,9 +49,9 @@ fn filters_of_valkey_choose_connections() {
         ("NOT-USER default", &[]),
         ("ID 3 1 3 TYPE normal", &[3, 1, 3]),
         ("NOT-ID 3 1", &[2, 4]),
-        ("MAXAGE 5", &[1, 2, 3, 4]),
-        ("MAXAGE 50", &[]),
-        ("IDLE 50", &[]),
+        ("MAXAGE 1000", &[1, 2, 3, 4]),
+        ("MAXAGE 10000", &[]),
+        ("IDLE 10000", &[]),
         ("NAME nobody NAME alice", &[1]),
     ] {
         let listed = fixture.run(&mut asker, &format!("CLIENT LIST {filters}"));
@@ -209,8 +209,8 @@ fn only_the_import_source_sees_expired_keys() {
     );
     fixture.run(&mut importer, "CONFIG SET import-mode yes");
     assert_eq!(fixture.run(&mut importer, "CLIENT IMPORT-SOURCE ON"), "+OK ");
-    fixture.run(&mut importer, "SET n 1 PX 10\nSET m 1 PX 10");
-    fixture.ahead_ms = 1_000;
+    fixture.run(&mut importer, "SET n 1 EX 1000\nSET m 1 EX 1000");
+    fixture.later(HOUR_MS);
     assert_eq!(fixture.run(&mut reader, "GET n\nDBSIZE"), "$-1 :2 ");
     assert_eq!(fixture.run(&mut importer, "INCR n\nGET n"), ":2 $1 2 ");
     assert!(fixture.run(&mut reader, "CLIENT LIST FLAGS I").contains("id=1 "));

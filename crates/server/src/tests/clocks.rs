@@ -64,11 +64,10 @@ fn command_that_waited_for_its_key_uses_the_current_time() {
 
 #[test]
 fn durations_do_not_change_when_the_time_of_day_is_set() {
-    const HOUR_MS: i64 = 3_600_000;
     for jump_ms in [-HOUR_MS, HOUR_MS] {
-        let mut fixture = ServerFixture::with(&["--save", "10", "1"], |_| {});
+        let mut fixture = ServerFixture::with(&["--save", "1000", "1"], |_| {});
         let (mut s, mut other) = (fixture.session(), fixture.session());
-        fixture.run(&mut s, "SET k v\nCLIENT PAUSE 5000 WRITE");
+        fixture.run(&mut s, "SET k v\nCLIENT PAUSE 500000 WRITE");
         let turned = &fixture.server.engine.clock.turned;
         turned.day_ms.store(jump_ms, Ordering::Relaxed);
         assert_eq!(
@@ -81,10 +80,10 @@ fn durations_do_not_change_when_the_time_of_day_is_set() {
             fixture.server.persistence.snapshots.running().is_none(),
             "{jump_ms}"
         );
-        fixture.ahead_ms = 11_500;
+        fixture.later(1_150_000);
         assert_eq!(fixture.run(&mut other, "SET j v"), "+OK ", "{jump_ms}");
         let seconds = |text: &str| text.split(' ').next().and_then(|word| word.parse().ok());
-        let is_right = |seconds: Option<u64>| seconds.is_some_and(|seconds| (11..600).contains(&seconds));
+        let is_right = |seconds: Option<u64>| seconds.is_some_and(|seconds| (1100..1700).contains(&seconds));
         let idle = fixture.run(&mut s, "OBJECT IDLETIME k");
         assert!(is_right(seconds(&idle[1..])), "{jump_ms}: {idle}");
         let row = fixture.run(&mut s, "CLIENT INFO");
@@ -106,21 +105,21 @@ fn a_waiting_reader_claims_an_entry_that_becomes_old_enough() {
     let (mut owner, mut first, mut second) = (fixture.session(), fixture.session(), fixture.session());
     fixture.run(&mut owner, "XADD s 1-0 f v\nXADD s 2-0 f v\nXGROUP CREATE s g 0");
     fixture.run(&mut owner, "XREADGROUP GROUP g a COUNT 1 STREAMS s >");
-    fixture.ahead_ms = 200;
+    fixture.later(2 * HOUR_MS);
     fixture.run(&mut owner, "XREADGROUP GROUP g a COUNT 1 STREAMS s >");
     for reader in [&mut first, &mut second] {
-        let line = "XREADGROUP GROUP g b COUNT 1 BLOCK 0 CLAIM 1000 STREAMS s >";
+        let line = "XREADGROUP GROUP g b COUNT 1 BLOCK 0 CLAIM 36000000 STREAMS s >";
         assert_eq!(fixture.run(reader, line), "");
     }
-    let mut at = |fixture: &mut ServerFixture, ahead_ms: i64| {
-        fixture.later(ahead_ms - fixture.ahead_ms);
+    let mut at = |fixture: &mut ServerFixture, hour: i64| {
+        fixture.later(hour * HOUR_MS - fixture.ahead_ms);
         blocking::cron(&mut fixture.w);
         [&mut first, &mut second].map(|reader| fixture.run(reader, "").contains("-0"))
     };
-    assert_eq!(at(&mut fixture, 700), [false, false]);
-    assert_eq!(at(&mut fixture, 1_100), [true, false], "the first entry");
-    assert_eq!(at(&mut fixture, 2_000), [false, true], "the second entry");
-    assert_eq!(at(&mut fixture, 90_000), [false, false]);
+    assert_eq!(at(&mut fixture, 7), [false, false]);
+    assert_eq!(at(&mut fixture, 11), [true, false], "the first entry");
+    assert_eq!(at(&mut fixture, 20), [false, true], "the second entry");
+    assert_eq!(at(&mut fixture, 900), [false, false]);
 }
 
 #[test]
@@ -132,7 +131,7 @@ fn released_entries_are_claimed_in_release_order() {
         "XADD s 1-1 f v\nXADD s 1-2 f v\nXADD s 1-3 f v\nXGROUP CREATE s g 0",
     );
     fixture.run(&mut s, "XREADGROUP GROUP g a STREAMS s >");
-    let waits = "XREADGROUP GROUP g b BLOCK 0 CLAIM 5000 STREAMS s >";
+    let waits = "XREADGROUP GROUP g b BLOCK 0 CLAIM 36000000 STREAMS s >";
     assert_eq!(fixture.run(&mut reader, waits), "");
     fixture.run(
         &mut s,

@@ -163,7 +163,7 @@ fn lagging_node_delays_redirects() {
     node.behind.store(ENDLESS_LEASE, Ordering::SeqCst);
     let mut s = node.fixture.session();
     node.check(&mut s, &[("GET b", "")]);
-    node.fixture.ahead_ms = 1000;
+    node.fixture.later(1000);
     node.check(&mut s, &[("GET b", MOVED_B)]);
 }
 

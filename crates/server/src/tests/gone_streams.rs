@@ -97,8 +97,8 @@ const ACTIONS: &[(&str, Act, Member, bool)] = &[
     (
         "the key has expired, and the periodic job removes it",
         |fixture, other| {
-            fixture.run(other, "PEXPIRE k 50");
-            fixture.later(100);
+            fixture.run(other, "EXPIRE k 1000");
+            fixture.later(HOUR_MS);
             execute::expire(&mut fixture.w, 0, b"k");
         },
         NoGroup,
@@ -107,8 +107,8 @@ const ACTIONS: &[(&str, Act, Member, bool)] = &[
     (
         "the key has expired, and a command finds it",
         |fixture, other| {
-            fixture.run(other, "PEXPIRE k 50");
-            fixture.later(100);
+            fixture.run(other, "EXPIRE k 1000");
+            fixture.later(HOUR_MS);
             fixture.run(other, "EXISTS k");
         },
         NoGroup,
@@ -117,8 +117,8 @@ const ACTIONS: &[(&str, Act, Member, bool)] = &[
     (
         "the key has expired when another client watches it",
         |fixture, other| {
-            fixture.run(other, "PEXPIRE k 50");
-            fixture.later(100);
+            fixture.run(other, "EXPIRE k 1000");
+            fixture.later(HOUR_MS);
             fixture.run(other, "WATCH k");
         },
         NoGroup,

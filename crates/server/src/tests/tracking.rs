@@ -85,9 +85,9 @@ fn another_client_gets_the_messages_until_it_is_gone() {
 fn automatically_removed_keys_are_invalidated() {
     let mut fixture = ServerFixture::new();
     let (mut reader, mut writer) = pair(&mut fixture, "");
-    fixture.run(&mut writer, "SET k v PX 10");
+    fixture.run(&mut writer, "SET k v EX 1000");
     fixture.run(&mut reader, "GET k");
-    fixture.ahead_ms = 1_000;
+    fixture.later(HOUR_MS);
     fixture.run(&mut writer, "EXISTS k");
     assert_eq!(fixture.run(&mut reader, ""), K);
     fixture.run(&mut writer, "SET k v");
@@ -96,8 +96,8 @@ fn automatically_removed_keys_are_invalidated() {
     assert_eq!(fixture.run(&mut reader, ""), K);
     // Scenario: the client's own GET removes an expired key. The invalidation must arrive after the reply, and the key
     // must be tracked again afterwards.
-    fixture.run(&mut reader, "SET k v PX 10\nGET k");
-    fixture.ahead_ms = 2_000;
+    fixture.run(&mut reader, "SET k v EX 1000\nGET k");
+    fixture.later(HOUR_MS);
     assert_eq!(fixture.run(&mut reader, "GET k"), format!("_ {K}"));
     fixture.run(&mut writer, "SET k v");
     assert_eq!(fixture.run(&mut reader, ""), K);
