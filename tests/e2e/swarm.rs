@@ -44,6 +44,7 @@ scenarios!(kept, finds_nothing_new:
     killed_primaries,
     kills_during_migrations,
     primaries_start_late,
+    replicas_return_late,
     reshard_with_skewed_clocks,
     reshard_with_two_databases,
     only_voter_from_an_old_copy,

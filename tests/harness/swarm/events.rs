@@ -244,20 +244,22 @@ impl Run<'_> {
         } else {
             events.endings.get(&shard.primary).copied()
         };
-        let mut failures = events.failures.clone();
-        if shared.has("server") {
-            failures.extend(ending.map(Failure::AllCopiesEnded));
-        } else if endings.len() == members.len() {
-            failures.extend(worst.map(Failure::AllCopiesEnded));
-        }
-        let is_planned =
-            worst == Some(Ending::Shutdown) && (disturbed == 1 || endings.len() == members.len());
         // A stall can take a replica out of the in-sync set, and a long fault can outlast the wait for the primary. In both
         // cases, the nodes report a lossy failover.
         let was_late = has_stalled && events.has_lossy_failover;
         let stayed_away = events.had_long_fault
             && events.has_lossy_failover
             && shared.has("!cluster-primary-wait-time=forever");
+        // The election then gives up the silent members, and only the files of the restarted ones count.
+        let has_only_files = stayed_away && disturbed == members.len() && !self.protection.requires_replica;
+        let mut failures = events.failures.clone();
+        if shared.has("server") {
+            failures.extend(ending.map(Failure::AllCopiesEnded));
+        } else if endings.len() == members.len() || has_only_files {
+            failures.extend(worst.map(Failure::AllCopiesEnded));
+        }
+        let is_planned =
+            worst == Some(Ending::Shutdown) && (disturbed == 1 || endings.len() == members.len());
         if is_planned && !has_stalled {
             // If a whole shard stops, no replica takes over first.
             failures.push(match stayed_away && endings.len() == members.len() {

@@ -37,7 +37,7 @@ pub(super) enum Failure {
         /// True if it may have stayed away for `cluster-primary-wait-time`.
         stayed_away: bool,
     },
-    /// Every process with a copy ended. Outside a cluster, only the primary counts.
+    /// Every process with a copy ended, or was silent for `cluster-primary-wait-time`. Outside a cluster, only the primary counts.
     AllCopiesEnded(Ending),
 }
 
