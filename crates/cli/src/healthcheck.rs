@@ -31,8 +31,8 @@ const NO_PASSWORD: &str = "-NOAUTH The server answers. To check that it serves c
 const WRONG_PASSWORD: &str = "-WRONGPASS The server refuses the password in REDISCLI_AUTH, HOLDFAST_PASSWORD_FILE or \
     HOLDFAST_PASSWORD. Correct it, or use --live";
 
-/// Runs the check. Returns `false` if the server is loading its data, if its cluster is down, if it refuses the password,
-/// or if the reply is not RESP.
+/// Runs the check. Returns `false` if the server is loading its data, if its cluster is down, if it refuses the password
+/// or the certificate in `--cert`, or if the reply is not RESP.
 ///
 /// # Errors
 /// Returns a descriptive error if the server is unreachable, closes the connection, or does not reply in time.
@@ -80,12 +80,26 @@ fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, Str
     match reply {
         Ok(line) => Ok(String::from_utf8_lossy(&line).trim_end().to_owned()),
         Err(ClientError::Tls(error) | ClientError::Io(error)) if tls::is_alert(&error) => {
-            Ok(format!("-NOAUTH {error}"))
+            // A certificate from the health file is the server's own, which need not be valid for clients.
+            Ok(match &options.cert {
+                Some(path) => format!(
+                    "-WRONGPASS The server refuses the certificate {}: {error}. Correct it, or use --live",
+                    path.display()
+                ),
+                None => {
+                    format!("-NOAUTH {error}. To check that the server serves clients, add --cert and --key")
+                }
+            })
         }
         Err(error) if is_hangup(&error) && target.socket.is_none() && !target.tls => {
             Err(format!("{name}: {error}. If this is a TLS port, add --tls"))
         }
-        Err(ClientError::Timeout) => Err(format!("no answer from {name} in time")),
+        Err(ClientError::Timeout) => Err(format!(
+            "no answer from {name} in time. Read the server's log, or raise --timeout-ms"
+        )),
+        Err(ClientError::Io(error)) if is_absent(&error) => Err(format!(
+            "{name}: {error}. No server listens there. Start it, or correct --host, --port or --socket"
+        )),
         Err(error) => Err(format!("{name}: {error}")),
     }
 }
@@ -94,6 +108,14 @@ fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, Str
 fn is_hangup(error: &ClientError) -> bool {
     matches!(error, ClientError::Closed)
         || matches!(error, ClientError::Io(cause) if cause.kind() == io::ErrorKind::ConnectionReset)
+}
+
+/// Returns `true` if nothing listens on the port, or if the Unix socket does not exist.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
+    )
 }
 
 fn tcp_address(target: &Healthcheck) -> (&str, u16) {
@@ -256,5 +278,16 @@ mod tests {
         drop(listener);
         let text = check(port, "--timeout-ms 60000").unwrap_err();
         assert!(text.starts_with(&format!("127.0.0.1:{port}: ")), "{text}");
+        assert!(text.contains("Start it"), "{text}");
+    }
+
+    #[test]
+    fn names_a_missing_certificate() {
+        let text = check(
+            1,
+            "--timeout-ms 60000 --tls --cert /missing.crt --key /missing.key",
+        )
+        .unwrap_err();
+        assert!(text.contains("--cert /missing.crt"), "{text}");
     }
 }

@@ -166,3 +166,36 @@ fn the_health_check_explains_a_tls_port() -> Result<()> {
     ensure!(!output.status.success() && text.contains("add --tls"), "{text}");
     Ok(())
 }
+
+#[test]
+fn the_health_check_fails_if_its_own_certificate_is_refused() -> Result<()> {
+    let nodes = Cluster::start(Setup {
+        tls: true,
+        ..Setup::nodes(1, Formation::Apart, &[])
+    })?;
+    let directory = tempfile::tempdir()?;
+    let stem = format!("{}/stranger", directory.path().display());
+    write_certificate(&stem, ECDSA_P256)?;
+    let port = nodes.tls_address(0).port();
+    let target = format!("--port={port}\n--tls\n--cert={stem}.crt\n--key={stem}.key");
+    let health_file = directory.path().join("health");
+    std::fs::write(&health_file, &target)?;
+    for (flags, expected, code) in [
+        (target.clone(), false, "-WRONGPASS"),
+        (format!("{target}\n--live"), true, "-WRONGPASS"),
+        // The health file names the server's certificate, which need not be valid for clients.
+        (String::new(), true, "-NOAUTH"),
+    ] {
+        let output = Command::new(Binary::find(Role::Subject)?.path())
+            .env("HOLDFAST_HEALTH_FILE", &health_file)
+            .args(["healthcheck", "--timeout-ms=60000"])
+            .args(flags.lines())
+            .output()?;
+        let is_healthy = output.status.success();
+        ensure!(
+            is_healthy == expected && output.stdout.starts_with(code.as_bytes()),
+            "{flags}: {output:?}"
+        );
+    }
+    Ok(())
+}

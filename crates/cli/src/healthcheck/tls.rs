@@ -24,8 +24,12 @@ pub fn config(options: &Healthcheck) -> Result<Arc<ClientConfig>, Box<dyn std::e
         .with_custom_certificate_verifier(Arc::new(UnverifiedServer(crypto_provider())));
     let config = match options.cert.as_ref().zip(options.key.as_ref()) {
         Some((cert, key)) => {
-            let chain = CertificateDer::pem_file_iter(cert)?.collect::<Result<_, _>>()?;
-            let key = aws_lc_rs::sign::any_supported_type(&PrivateKeyDer::from_pem_file(key)?)?;
+            let chain = CertificateDer::pem_file_iter(cert)
+                .and_then(Iterator::collect)
+                .map_err(|error| format!("cannot read --cert {}: {error}", cert.display()))?;
+            let key = PrivateKeyDer::from_pem_file(key)
+                .map_err(|error| format!("cannot read --key {}: {error}", key.display()))?;
+            let key = aws_lc_rs::sign::any_supported_type(&key)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))))
         }
         None => builder.with_no_client_auth(),
