@@ -174,6 +174,13 @@ pub fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
 fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     let provider = crypto_provider();
     let versions = versions(&config.tls_protocols())?;
+    let own = identity(
+        &provider,
+        config.tls_cert_file(),
+        config.tls_key_file(),
+        &config.tls_key_file_pass(),
+    )?
+    .ok_or(TlsError::Missing("No tls-cert-file configured!"))?;
     let auth = config.tls_auth_clients();
     let verifier = Arc::new(verifier(config, &provider)?);
     let verifies_clients = config.has_tls_port() && auth != TlsAuthClients::No;
@@ -183,13 +190,6 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
              tls-auth-clients are enabled! tls-auth-clients is on by default: set it to 'no' if clients have no certificates",
         ));
     }
-    let own = identity(
-        &provider,
-        config.tls_cert_file(),
-        config.tls_key_file(),
-        &config.tls_key_file_pass(),
-    )?
-    .ok_or(TlsError::Missing("No tls-cert-file configured!"))?;
     let builder =
         ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions)?;
     let incoming = |verifier: Arc<dyn ClientCertVerifier>, cached_sessions| {
