@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 
 /// Maximum length of a key ID, in bytes.
 const MAX_ID_BYTES: usize = 64;
+const ID_RULE: &str = "an id has 1 to 64 letters, digits, dots, dashes or underscores";
 /// Maximum size of a key file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -78,16 +79,16 @@ impl KeyRing {
     /// # Errors
     /// Returns an error if the OS random number generator fails or the ID is invalid.
     pub fn new_line(id: &str) -> io::Result<Zeroizing<String>> {
+        if !is_valid_id(id) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, ID_RULE));
+        }
         let mut key = Zeroizing::new([0; 32]);
         SysRng.try_fill_bytes(&mut *key).map_err(io::Error::other)?;
         let mut digits = Zeroizing::new([0; 64]);
         hex::encode_to_slice(key.as_slice(), &mut *digits).map_err(io::Error::other)?;
         let mut line = Zeroizing::new(format!("{id} "));
         line.extend(digits.iter().copied().map(char::from));
-        match Self::parse(&line) {
-            Ok(_) => Ok(line),
-            Err(error) => Err(io::Error::new(io::ErrorKind::InvalidInput, error)),
-        }
+        Ok(line)
     }
 
     /// Parses the text of a key file, skipping empty lines and lines that start with `#`.
@@ -103,13 +104,8 @@ impl KeyRing {
             let (Some(id), Some(digits), None) = (words.next(), words.next(), words.next()) else {
                 return Err(wrong("expected an id, a space and 64 hexadecimal digits"));
             };
-            let printable = id
-                .bytes()
-                .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
-            if id.len() > MAX_ID_BYTES || !printable {
-                return Err(wrong(
-                    "an id has 1 to 64 letters, digits, dots, dashes or underscores",
-                ));
+            if !is_valid_id(id) {
+                return Err(wrong(ID_RULE));
             }
             if keys.iter().any(|(other, _)| other == id) {
                 return Err(wrong("the id appears twice"));
@@ -184,6 +180,11 @@ impl std::fmt::Debug for KeyRing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.ids()).finish()
     }
+}
+
+fn is_valid_id(id: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
+    (1..=MAX_ID_BYTES).contains(&id.len()) && id.bytes().all(is_allowed)
 }
 
 fn parse_hex(digits: &str) -> Option<Zeroizing<[u8; 32]>> {

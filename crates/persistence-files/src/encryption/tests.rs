@@ -272,7 +272,8 @@ fn generated_keys_are_valid_and_unique() {
     let (one, other) = (KeyRing::new_line("k1").unwrap(), KeyRing::new_line("k1").unwrap());
     assert_ne!(*one, *other);
     assert_eq!(ring(&one).ids().collect::<Vec<_>>(), ["k1"]);
-    assert!(KeyRing::new_line("no id").is_err());
+    let error = KeyRing::new_line("no id").unwrap_err().to_string();
+    assert!(error.starts_with("an id has"), "{error}");
 }
 
 #[test]
