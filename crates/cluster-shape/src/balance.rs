@@ -61,7 +61,7 @@ impl<'s> Situation<'s> {
                 self.state.name_of(down)
             ),
             None => format!(
-                "slot {slot} is being moved by another tool. Let it finish, or run redis-cli --cluster fix"
+                "slot {slot} is importing or migrating. If no tool is moving it, see \"Moving slots\" in docs/guide/cluster.md"
             ),
         }
     }

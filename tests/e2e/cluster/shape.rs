@@ -293,7 +293,7 @@ fn a_node_that_imports_a_slot_is_removed_only_if_it_is_dead() -> Result<()> {
     expect(
         &cluster,
         &format!("CLUSTER DRAIN {to}"),
-        &format!("slot {slot} is being moved by another tool"),
+        &format!("slot {slot} is importing or migrating"),
     )?;
 
     // An importer without keys may become a replica.
