@@ -131,6 +131,16 @@ impl Node {
         }
     }
 
+    /// Runs the periodic job until it has removed the keys of `slot`. Each run has a time limit, so their number varies.
+    fn wait_until_empty(&mut self, s: &mut Session, slot: u16) {
+        let count = format!("CLUSTER COUNTKEYSINSLOT {slot}");
+        holdfast_tests::wait::wait_until("the slot is empty", || {
+            cluster::react::cron(&self.fixture.cluster(), &mut self.fixture.w);
+            Ok(self.fixture.run(s, &count) == ":0 ")
+        })
+        .expect("the keys are removed");
+    }
+
     fn set(&self, param: Param, value: &str) {
         self.fixture
             .server
@@ -518,17 +528,8 @@ fn only_keys_of_a_lost_slot_are_removed() {
             .run(&mut s, &format!("SET {{a}}{i} x\nSET {{d}}{i} x"));
     }
     node.migrate(A, node.other);
-    for _ in 0..10 {
-        cluster::react::cron(&node.fixture.cluster(), &mut node.fixture.w);
-    }
-    node.check(
-        &mut s,
-        &[
-            ("DBSIZE", ":200 "),
-            ("CLUSTER COUNTKEYSINSLOT 15495", ":0 "),
-            ("GET {d}7", "$1 x "),
-        ],
-    );
+    node.wait_until_empty(&mut s, A);
+    node.check(&mut s, &[("DBSIZE", ":200 "), ("GET {d}7", "$1 x ")]);
     assert!(node.fixture.log().contains("$3 DEL "), "replicas lose them, too");
     // If the node has regained the slot in the meantime, the slot's keys are kept.
     node.give(A, node.me);

@@ -315,11 +315,8 @@ fn promoted_replica_removes_leftover_keys() {
         kind: FailoverKind::Forced,
         incarnation: 0,
     });
-    (0..10).for_each(|_| node.cron());
-    node.check(
-        &mut s,
-        &[("CLUSTER COUNTKEYSINSLOT 15495", ":0 "), ("DBSIZE", ":1 ")],
-    );
+    node.wait_until_empty(&mut s, A);
+    node.check(&mut s, &[("DBSIZE", ":1 ")]);
 }
 
 #[test]
