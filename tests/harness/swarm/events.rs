@@ -59,6 +59,10 @@ pub(super) struct Events {
     had_aof_at_start: bool,
     first_fault: Option<Instant>,
     had_long_fault: bool,
+    /// When each node was last added to `down`.
+    down_since: BTreeMap<usize, Instant>,
+    /// The nodes that were in `down` for `LONG_FAULT` without a break.
+    long_absent: BTreeSet<usize>,
 }
 
 impl Events {
@@ -67,6 +71,13 @@ impl Events {
             layout_at_start: layout.clone(),
             had_aof_at_start: has_aof,
             ..Events::default()
+        }
+    }
+
+    /// Notes that a node is neither dead nor impaired any more.
+    pub fn note_return(&mut self, node: usize) {
+        if self.down.remove(&node) && self.down_since[&node].elapsed() >= LONG_FAULT {
+            self.long_absent.insert(node);
         }
     }
 }
@@ -98,7 +109,9 @@ impl Run<'_> {
     pub fn hit(&mut self, node: usize, ending: Option<Ending>) {
         self.begin_fault();
         self.cause(Cause::NodeDown(node));
-        self.events.down.insert(node);
+        if self.events.down.insert(node) {
+            self.events.down_since.insert(node, Instant::now());
+        }
         self.events.disturbed.insert(node);
         if let Some(ending) = ending {
             let worst = self.events.endings.entry(node).or_insert(ending);
@@ -250,13 +263,16 @@ impl Run<'_> {
         let stayed_away = events.had_long_fault
             && events.has_lossy_failover
             && shared.has("!cluster-primary-wait-time=forever");
-        // The election then gives up the silent members, and only the files of the restarted ones count.
-        let has_only_files = stayed_away && disturbed == members.len() && !self.protection.requires_replica;
         let mut failures = events.failures.clone();
         if shared.has("server") {
             failures.extend(ending.map(Failure::AllCopiesEnded));
-        } else if endings.len() == members.len() || has_only_files {
+        } else if endings.len() == members.len() {
             failures.extend(worst.map(Failure::AllCopiesEnded));
+        } else if stayed_away && !self.protection.requires_replica {
+            // The election gives up the absent members. If all others have restarted, the best of their files counts.
+            let present = members.iter().filter(|node| !events.long_absent.contains(node));
+            let mildest = present.map(|node| events.endings.get(node).copied()).min();
+            failures.extend(mildest.flatten().map(Failure::AllCopiesEnded));
         }
         let is_planned =
             worst == Some(Ending::Shutdown) && (disturbed == 1 || endings.len() == members.len());

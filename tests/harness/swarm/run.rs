@@ -372,7 +372,7 @@ impl<'r> Run<'r> {
         if !was_running {
             self.shared.eventually(|| self.machines.cluster.update_id(node))?;
         }
-        self.events.down.remove(&node);
+        self.events.note_return(node);
         self.publish_nodes();
         Ok(())
     }

@@ -289,7 +289,7 @@ fn pause_each(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
             }));
             run.machines.cluster.resume(node)?;
             if !was_down {
-                run.events.down.remove(&node);
+                run.events.note_return(node);
             }
         }
     }
@@ -326,7 +326,7 @@ fn pause_others(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
     }
     for node in others {
         run.machines.cluster.resume(node)?;
-        run.events.down.remove(&node);
+        run.events.note_return(node);
     }
     Ok(true)
 }
