@@ -13,7 +13,7 @@
 # SECRETS_DIR           another folder in place of `secrets`
 # CHECK_TIMEOUT_S       how long `up` waits for a cluster that neither serves nor loads data
 # FAILOVER_TIME_MS      cluster-failover-time; raise it on a very busy machine
-# PRIMARY_WAIT_TIME_MS  cluster-primary-wait-time of node-1 to node-6; raise it if their containers start slowly
+# PRIMARY_WAIT_TIME_MS  cluster-primary-wait-time of the failover and cluster profiles; raise it if containers start slowly
 # FAILOVER_REPLICAS     2, or 1 to leave one node of the failover profile as a voter without data
 # *_PORT                the published ports
 # BUILD_IMAGE, RUNTIME_IMAGE, BUILD_COMMAND   for machines that cannot pull images, see the Dockerfile
@@ -81,6 +81,7 @@ x-failover-node: &failover-node
       --admin-hosts failover-1 failover-2 failover-3
       --cluster-enabled yes
       --cluster-failover-time ${FAILOVER_TIME_MS:-1000}
+      --cluster-primary-wait-time ${PRIMARY_WAIT_TIME_MS:-auto}
       --cluster-seeds failover-1:6379,failover-2:6379,failover-3:6379
       --cluster-initial-primaries 1
       --cluster-shards 1
