@@ -580,7 +580,8 @@ table! {
         "Number of keys compared per evicted key. Values above 320 act like 320. The random policies ignore it.");
     MinInSyncReplicas => Directive::new("min-in-sync-replicas", TEXT, "auto",
         "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check. `auto` means 1 if the \
-         stated shape has two replicas or more, and makes writes wait for `cluster-node-timeout` before they fail.")
+         stated shape has two replicas or more, and makes writes wait for `cluster-node-timeout` before they fail. \
+         A number above 0 also makes a failed shard wait for its members without the limit of `cluster-primary-wait-time`.")
         .check(replica_count);
     MinIoThreadsAvoidCopyReply => Directive::new("min-io-threads-avoid-copy-reply", int(0, INT_MAX), "7",
         "Minimum I/O threads for zero-copy replies.").hidden().ignored(FIXED_REPLY_COPY);
