@@ -97,7 +97,7 @@ fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, Str
         Err(ClientError::Timeout) => Err(format!(
             "no answer from {name} in time. Read the server's log, or raise --timeout-ms"
         )),
-        Err(ClientError::Io(error)) if is_absent(&error) => Err(format!(
+        Err(ClientError::Connect(error) | ClientError::Io(error)) if is_absent(&error) => Err(format!(
             "{name}: {error}. No server listens there. Start it, or correct --host, --port or --socket"
         )),
         Err(error) => Err(format!("{name}: {error}")),
