@@ -270,9 +270,10 @@ impl Run<'_> {
             failures.extend(worst.map(Failure::AllCopiesEnded));
         } else if stayed_away && !self.protection.requires_replica {
             // The election gives up the absent members. If all others have restarted, the best of their files counts.
+            // If all members were absent, any of them may have returned first.
             let present = members.iter().filter(|node| !events.long_absent.contains(node));
             let mildest = present.map(|node| events.endings.get(node).copied()).min();
-            failures.extend(mildest.flatten().map(Failure::AllCopiesEnded));
+            failures.extend(mildest.unwrap_or(worst).map(Failure::AllCopiesEnded));
         }
         let is_planned =
             worst == Some(Ending::Shutdown) && (disturbed == 1 || endings.len() == members.len());
