@@ -46,9 +46,11 @@ impl From<ClientError> for BackupError {
             ClientError::Resolve(_) | ClientError::Connect(_) => {
                 "Check --host and --port, and that the server runs. If it requires TLS, name its tls-port and add --tls"
             }
-            ClientError::Tls(_) => "Check that this is a TLS port, and check --cacert and --sni",
+            ClientError::Tls(_) => {
+                "Check that this is a TLS port, and check --cacert, --sni, --cert and --key"
+            }
             ClientError::Io(_) | ClientError::Closed => {
-                "If the server still runs, it may need --tls, or --cert and --key"
+                "If the server still runs, it may need --tls, or --cert and --key with a certificate that it trusts"
             }
             ClientError::Timeout => "Check the server, or raise --timeout",
             ClientError::Invalid(_) => {

@@ -83,7 +83,7 @@ fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, Str
             // A certificate from the health file is the server's own, which need not be valid for clients.
             Ok(match &options.cert {
                 Some(path) => format!(
-                    "-WRONGPASS The server refuses the certificate {}: {error}. Correct it, or use --live",
+                    "-WRONGPASS The server refuses the certificate {}: {error}. Check --cert and --key",
                     path.display()
                 ),
                 None => {
@@ -94,6 +94,7 @@ fn ask_within(target: &Healthcheck, options: &Healthcheck) -> Result<String, Str
         Err(error) if is_hangup(&error) && target.socket.is_none() && !target.tls => {
             Err(format!("{name}: {error}. If this is a TLS port, add --tls"))
         }
+        Err(ClientError::Tls(error)) => Err(format!("{name}: {error}. Check that this is a TLS port")),
         Err(ClientError::Timeout) => Err(format!(
             "no answer from {name} in time. Read the server's log, or raise --timeout-ms"
         )),
@@ -160,7 +161,7 @@ async fn ping(target: &Healthcheck, options: &Healthcheck) -> Result<Vec<u8>, Cl
 }
 
 async fn ping_with_login(client: &mut RespClient, options: &Healthcheck) -> Result<Vec<u8>, ClientError> {
-    let is_local = tcp_address(options).0 == "127.0.0.1";
+    let is_local = RestoreConnection::is_local(tcp_address(options).0);
     let password = RestoreConnection::password_from_environment(is_local)
         .map_err(|error| io::Error::other(error.to_string()))?;
     let password = password.trim_end_matches(['\r', '\n']);

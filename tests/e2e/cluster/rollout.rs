@@ -138,7 +138,7 @@ fn the_health_check_sees_an_outage_behind_a_password_and_tls() -> Result<()> {
     let check = |password: &str| -> Result<(bool, String)> {
         let output = Command::new(Binary::find(Role::Subject)?.path())
             .env("HOLDFAST_PASSWORD", password)
-            .args(["healthcheck", "--timeout-ms=60000", "--tls"])
+            .args(["healthcheck", "--timeout-ms=60000", "--tls", "--host=localhost"])
             .arg(format!("--port={}", nodes.tls_address(0).port()))
             .output()?;
         Ok((output.status.success(), String::from_utf8(output.stdout)?))

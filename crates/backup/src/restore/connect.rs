@@ -111,9 +111,14 @@ impl RestoreConnection {
             (Some(password), _) => Ok(password.clone()),
             (None, Some(file)) => read_password(file),
             (None, None) => {
-                Self::password_from_environment(self.host == "127.0.0.1" && self.user == "default")
+                Self::password_from_environment(Self::is_local(&self.host) && self.user == "default")
             }
         }
+    }
+
+    /// Returns `true` if `host` is one of the usual names of this machine.
+    pub fn is_local(host: &str) -> bool {
+        matches!(host, "127.0.0.1" | "::1" | "localhost")
     }
 
     /// Returns the password that the environment gives a tool, or an empty string. The local server's password counts
