@@ -72,6 +72,7 @@ impl RaftControlPlane {
         let config = &engine.config;
         let mut rng = rand::rng();
         let endpoint = endpoint::own(config);
+        let name = endpoint.chosen_name.clone();
         let seeds = match conversion {
             Some(conversion) => conversion.seeds(config, &BTreeSet::new())?,
             None => Seeds {
@@ -128,7 +129,11 @@ impl RaftControlPlane {
             publishers: Arc::clone(engine.waits.notifier(WaitReason::Bus)),
         };
         let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
-        tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);
+        let id = handle.view().get().me;
+        match name.is_empty() {
+            true => tracing::info!("Cluster bus on port {bus_port}, I'm {id}"),
+            false => tracing::info!("Cluster bus on port {bus_port}, I'm {name}, with the ID {id}"),
+        }
         Ok(Self {
             handle: Arc::new(handle),
             feature_level,
