@@ -64,7 +64,7 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     match serve(config) {
         Ok(()) => Ok(ExitReason::Asked),
         Err(error) => {
-            tracing::error!("{}. Exiting.", format!("{error:#}").trim_end_matches('.'));
+            tracing::error!("{}. Exiting.", format!("{error:#}").trim_end_matches(['.', '!']));
             if logfile.as_os_str().is_empty() && level != LogLevel::Nothing {
                 Ok(ExitReason::Failed)
             } else {
