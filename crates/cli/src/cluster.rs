@@ -73,7 +73,7 @@ fn perform(tool: &ClusterTool) -> Result<Report> {
     let status = client.status()?;
     let reports_service = matches!(
         tool.action,
-        ClusterAction::Status { .. } | ClusterAction::UpgradeCheck | ClusterAction::Pause
+        ClusterAction::Status { .. } | ClusterAction::UpgradeCheck
     );
     if !status.serving && !reports_service {
         change::say(&format!("{}\n", report::service(&status)));
@@ -172,6 +172,9 @@ fn give_role(status: &Status, name: &str, role: Role) -> Result<Change> {
         .iter()
         .find(|shard| node.shard.as_ref() == Some(&shard.id));
     let shard = shard.ok_or_else(|| format!("{} has no data. Name a primary or a replica.", node.name))?;
+    if role == Role::Primary && !node.up {
+        return Err(format!("{} is down. Start it, or name another node.", node.name));
+    }
     if node.role == role {
         let title = match role == Role::Primary {
             true => format!("{} is the primary already", node.name),

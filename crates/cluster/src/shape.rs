@@ -70,7 +70,11 @@ pub async fn request(
     is_dry_run: bool,
 ) -> Result<Plan, PlaneError> {
     // The client may have seen a change on another node that this one has not applied yet.
-    cluster.plane().propose(ClusterEntry::Barrier).await?;
+    let barrier = cluster.plane().propose(ClusterEntry::Barrier).await;
+    barrier.map_err(|error| match error {
+        PlaneError::Unknown(reason) => PlaneError::Unavailable(format!("Nothing was changed: {reason}")),
+        error => error,
+    })?;
     let _turn = cluster.shape.planning.lock().await;
     for _ in 0..REQUEST_ATTEMPTS {
         let Survey { view, facts, .. } = Survey::take(cluster).await;

@@ -221,6 +221,16 @@ fn the_status_tells_a_dead_node_from_an_outage() -> Result<()> {
     wait_for_outage(&nodes[2], "DOWN", "alpha: no answer")?;
     assert_fails(tool(&nodes[2], "status --json"), r#""serving": false"#);
     assert_fails(tool(&nodes[2], "upgrade-check"), "DOWN: Clients");
+    assert_fails(tool(&nodes[2], "promote alpha --yes"), "alpha is down. Start it");
+    let error = tool(&nodes[2], "pause").expect_err("no majority").to_string();
+    assert!(
+        error.contains("DOWN: Clients") && !error.contains("may or may not"),
+        "{error}"
+    );
+    nodes.restart_node(1)?;
+    wait_until("the node logs its own name", || {
+        Ok(nodes[1].log().contains("I'm beta"))
+    })?;
     Ok(())
 }
 
