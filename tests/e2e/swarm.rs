@@ -41,6 +41,7 @@ scenarios!(kept, finds_nothing_new:
     empty_shard_returns_late,
     empty_source_resumes_migration,
     forgotten_aof,
+    frozen_replica_of_a_dead_primary,
     killed_primaries,
     kills_during_migrations,
     primaries_start_late,

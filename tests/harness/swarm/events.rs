@@ -29,7 +29,7 @@ const PROCESS_PAUSES: &[&str] = &[
 #[derive(Default)]
 pub(super) struct Events {
     pub causes: BTreeSet<Cause>,
-    /// The names of the steps that were possible.
+    /// The names of the steps that were possible, at least in part.
     pub steps: Vec<&'static str>,
     /// The nodes that are dead or impaired now.
     pub down: BTreeSet<usize>,

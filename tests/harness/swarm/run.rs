@@ -318,7 +318,10 @@ impl<'r> Run<'r> {
             if !self.events.steps.is_empty() && step.kind.name != steps::AWAIT_SERVICE.name {
                 self.cause(Cause::OtherStep);
             }
+            let was_down = self.events.down.clone();
             match (step.kind.run)(self, step, node) {
+                // The checks count the faults, so a step that has taken a node down must be recorded.
+                Ok(false) if self.events.down != was_down => self.note("only partly possible"),
                 Ok(false) => {
                     self.note("not possible now");
                     continue;
