@@ -20,6 +20,7 @@ const PROCESS_PAUSES: &[&str] = &[
     "freeze",
     "pauses",
     "pause-others",
+    "staging-copy",
     "throttle",
     "throttle-all",
     "unconfirmed-primary",
@@ -55,7 +56,8 @@ pub(super) struct Events {
     pub remedies: Vec<(usize, String)>,
     /// True if a node has counted a failover that may have lost writes.
     pub has_lossy_failover: bool,
-    layout_at_start: Layout,
+    /// The roles and slots before the first step.
+    pub layout_at_start: Layout,
     had_aof_at_start: bool,
     first_fault: Option<Instant>,
     had_long_fault: bool,

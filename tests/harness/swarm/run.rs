@@ -55,7 +55,7 @@ pub(super) struct Run<'r> {
     /// Holds the backups and the key file.
     files: TempDir,
     journal: File,
-    /// The roles when the nodes last settled, or after the last step that changed them.
+    /// The roles when the nodes last settled, or after the last step that changed them. A failover in a cluster does not update it.
     pub layout: Layout,
     /// The nodes that have left the cluster, and were then stopped.
     pub removed: BTreeSet<usize>,
@@ -246,6 +246,8 @@ impl<'r> Run<'r> {
         if steps.iter().any(|step| step.kind.name == steps::OLD_COPY) && self.machines.old_copy(0).is_none() {
             let copied = self.machines.copy_disks().and_then(|()| self.settle());
             self.require(Check::Ending, "the nodes do not settle", copied)?;
+            // The nodes were frozen for the copy, so roles may have changed.
+            self.events.layout_at_start = self.layout.clone();
         }
         for (workload, name) in workloads.iter_mut().zip(&names) {
             let prepared = workload.prepare(&mut shared.session());
@@ -315,9 +317,6 @@ impl<'r> Run<'r> {
             *lock(&self.shared.burst_until) = Some(Instant::now() + 3 * BURST);
             std::thread::sleep(BURST);
             self.note(&format!("{step}: node {node}"));
-            if !self.events.steps.is_empty() && step.kind.name != steps::AWAIT_SERVICE.name {
-                self.cause(Cause::OtherStep);
-            }
             let was_down = self.events.down.clone();
             match (step.kind.run)(self, step, node) {
                 // The checks count the faults, so a step that has taken a node down must be recorded.
@@ -339,6 +338,9 @@ impl<'r> Run<'r> {
                     self.shared
                         .suspect(Check::Replies, &symptom, last_lines(&error), &excuses);
                 }
+            }
+            if !self.events.steps.is_empty() && step.kind.name != steps::AWAIT_SERVICE.name {
+                self.cause(Cause::OtherStep);
             }
             self.events.steps.push(step.kind.name);
             std::thread::sleep(Duration::from_millis(step.ms));

@@ -107,13 +107,11 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
     .with(Tracer)
     .weight(3),
     StepKind::new("hung-disk", "", Node, |run, _, node| {
-        run.cause(Cause::DiskFault);
-        impair(run, node, |run| run.machines.hang_disk(node))
+        impair_disk(run, node, |run| run.machines.hang_disk(node))
     })
     .with(Disks),
     StepKind::new("full-disk", "", Node, |run, _, node| {
-        run.cause(Cause::DiskFault);
-        let is_filled = impair(run, node, |run| run.machines.fill_disk(node))?;
+        let is_filled = impair_disk(run, node, |run| run.machines.fill_disk(node))?;
         run.events.full_disks.extend(is_filled.then_some(node));
         Ok(is_filled)
     })
@@ -129,7 +127,10 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
         "appendonly !encryption-key-file !appenddirname !appendfilename",
         Node,
         |run, step, node| {
-            if !run.protection.has_aof || !run.machines.is_unimpaired(node) {
+            if !run.protection.has_aof
+                || !run.machines.is_unimpaired(node)
+                || run.events.full_disks.contains(&node)
+            {
                 return Ok(false);
             }
             run.hit(node, Some(Ending::Crash));
@@ -272,6 +273,17 @@ fn impair(run: &mut Run<'_>, node: usize, how: impl FnOnce(&mut Run<'_>) -> Resu
     how(run)
 }
 
+fn impair_disk(
+    run: &mut Run<'_>,
+    node: usize,
+    how: impl FnOnce(&mut Run<'_>) -> Result<bool>,
+) -> Result<bool> {
+    impair(run, node, |run| {
+        run.cause(Cause::DiskFault);
+        how(run)
+    })
+}
+
 fn pause_each(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
     let mut is_possible = false;
     for node in run.layout.shard(step.shard).members().into_iter().rev() {
@@ -332,8 +344,7 @@ fn pause_others(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
 }
 
 fn slow_disk(run: &mut Run<'_>, step: &Step, node: usize, calls: &str) -> Result<bool> {
-    run.cause(Cause::DiskFault);
-    impair(run, node, |run| {
+    impair_disk(run, node, |run| {
         run.machines
             .slow_disk(node, calls, Duration::from_millis(step.ms.max(1)))
     })
@@ -372,18 +383,19 @@ fn flood_bus(run: &mut Run<'_>, step: &Step, node: usize) -> Result<bool> {
     let config = crate::tls::client_config(rustls::crypto::aws_lc_rs::default_provider())?;
     let mut hello = Vec::new();
     rustls::ClientConnection::new(config.into(), address.ip().into())?.write_tls(&mut hello)?;
-    let mut strangers = Vec::new();
-    while strangers.is_empty() || began.elapsed() < Duration::from_millis(step.ms) {
-        strangers = (0..FLOOD_CONNECTIONS)
+    let mut has_flooded = false;
+    while !has_flooded || began.elapsed() < Duration::from_millis(step.ms) {
+        let mut strangers: Vec<_> = (0..FLOOD_CONNECTIONS)
             .map_while(|_| TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok())
             .collect();
         if strangers.is_empty() {
             break;
         }
+        has_flooded = true;
         for (number, stranger) in strangers.iter_mut().enumerate() {
             let _closed_already = stranger.write_all(if number % 8 == 0 { &[0xff; 64] } else { &hello });
         }
         std::thread::sleep(Duration::from_millis(200));
     }
-    Ok(!strangers.is_empty())
+    Ok(has_flooded)
 }

@@ -53,16 +53,21 @@ pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     // The old primary takes its role back as soon as it can.
     StepKind::new("failback", "cluster replicas", Shard, fail_over_and_back).weight(2),
     StepKind::new("forced-failover", "cluster replicas", Shard, |run, step, _| {
-        run.cause(Cause::Outage);
-        run.events.failures.push(Failure::ForcedFailover);
-        promote(run, step, "CLUSTER FAILOVER FORCE")
+        let result = promote(run, step, "CLUSTER FAILOVER FORCE");
+        // After an error, the failover may still happen.
+        if !matches!(result, Ok(false)) {
+            run.cause(Cause::Outage);
+            run.events.failures.push(Failure::ForcedFailover);
+        }
+        result
     }),
     // SIGTERM, and a start with another value of one directive.
     StepKind::new("restart", "", NodeAndSetting, |run, step, node| {
-        if let [name, value] = &step.words[..] {
-            run.machines.cluster.set_at_next_start(node, name, value);
-        }
-        restart(run, &[node], |_| ())
+        restart(run, &[node], |run| {
+            if let [name, value] = &step.words[..] {
+                run.machines.cluster.set_at_next_start(node, name, value);
+            }
+        })
     })
     .weight(4),
     StepKind::new("restart-all", "", Argument::None, |run, _, _| {
@@ -144,7 +149,12 @@ fn backup(run: &mut Run<'_>, _: &Step, node: usize) -> Result<bool> {
     }
     match run.text(node, "HF.BACKUP START") {
         Ok(name) => run.events.backups.push((name, node)),
-        Err(_) if run.shared.has("backup-interval/backup-log-interval") => return Ok(false),
+        Err(error)
+            if run.shared.has("backup-interval/backup-log-interval")
+                && format!("{error:#}").contains("already running") =>
+        {
+            return Ok(false);
+        }
         Err(error) => return Err(error),
     }
     Ok(true)
