@@ -41,7 +41,6 @@ scenarios!(kept, finds_nothing_new:
     empty_shard_returns_late,
     empty_source_resumes_migration,
     forgotten_aof,
-    frozen_replica_of_a_dead_primary,
     killed_primaries,
     kills_during_migrations,
     primaries_start_late,
@@ -54,6 +53,7 @@ scenarios!(kept, finds_nothing_new:
     shutdown_under_transactions,
     undo_during_a_partition
 );
+scenarios!(partial, counts_the_partial_step: frozen_replica_of_a_dead_primary);
 
 fn output(name: &str) -> PathBuf {
     let output = Path::new(env!("CARGO_TARGET_TMPDIR")).join("swarm").join(name);
@@ -103,6 +103,14 @@ fn finds_nothing_new(name: &str) -> Result<()> {
         !journal.contains("not possible"),
         "a step was left out:\n{journal}"
     );
+    Ok(())
+}
+
+/// One step of the scenario takes a node down, and then cannot continue.
+fn counts_the_partial_step(name: &str) -> Result<()> {
+    let (report, journal) = run("partial", name)?;
+    ensure!(report.findings.is_empty(), "{journal}{:?}", report.findings);
+    ensure!(journal.contains("only partly possible"), "{journal}");
     Ok(())
 }
 
