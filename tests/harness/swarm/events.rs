@@ -42,8 +42,8 @@ pub(super) struct Events {
     pub full_disks: BTreeSet<usize>,
     /// The worst way in which each node's process ended.
     pub endings: BTreeMap<usize, Ending>,
-    /// Failures that a step has declared, in addition to those that follow from the fields above.
-    pub failures: Vec<Failure>,
+    /// The replicas that were told to take over by force.
+    pub forced_promotions: BTreeSet<usize>,
     /// The nodes that were told to leave the cluster.
     pub leaving: Vec<usize>,
     /// The name of each backup, and the node that started it.
@@ -74,6 +74,15 @@ impl Events {
             had_aof_at_start: has_aof,
             ..Events::default()
         }
+    }
+
+    /// Returns `true` if a failover may have been forced in a shard of `layout_at_start`.
+    fn had_forced_failover(&self, shard: &Shard) -> bool {
+        // A replica that had no shard at the start may have joined any.
+        self.forced_promotions.iter().any(|replica| {
+            let home = self.layout_at_start.shard_of(*replica);
+            home.is_none_or(|home| home.primary == shard.primary)
+        })
     }
 
     /// Notes that a node is neither dead nor impaired any more.
@@ -265,7 +274,11 @@ impl Run<'_> {
         let stayed_away = events.had_long_fault
             && events.has_lossy_failover
             && shared.has("!cluster-primary-wait-time=forever");
-        let mut failures = events.failures.clone();
+        let mut failures = Vec::from_iter(
+            events
+                .had_forced_failover(shard)
+                .then_some(Failure::ForcedFailover),
+        );
         if shared.has("server") {
             failures.extend(ending.map(Failure::AllCopiesEnded));
         } else if endings.len() == members.len() {
@@ -307,5 +320,36 @@ impl Run<'_> {
             Some(Loss::Recent) if events.causes.contains(&Cause::KeyMigration) => Loss::All,
             loss => loss.unwrap_or(Loss::None),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forced_failover_concerns_only_the_shard_of_its_replica() {
+        let shard = |primary| Shard {
+            primary,
+            replicas: vec![primary + 1],
+            slots: Vec::new(),
+        };
+        let layout = Layout {
+            shards: vec![shard(0), shard(2)],
+            spares: vec![4],
+            leader: None,
+        };
+        let concerned = |replica| {
+            let mut events = Events::new(&layout, false);
+            events.forced_promotions.insert(replica);
+            Vec::from_iter(
+                layout
+                    .shards
+                    .iter()
+                    .map(|shard| events.had_forced_failover(shard)),
+            )
+        };
+        assert_eq!(concerned(3), [false, true]);
+        assert_eq!(concerned(4), [true, true]);
     }
 }

@@ -12,7 +12,7 @@ use crate::cluster::tags;
 use crate::server::{Options, Role, Server, copy_folder};
 use crate::swarm::checks::http_status;
 use crate::swarm::findings::{Cause, Check};
-use crate::swarm::loss::{Ending, Failure};
+use crate::swarm::loss::Ending;
 use crate::swarm::run::{Run, maxmemory};
 use crate::swarm::scenario::Step;
 use crate::swarm::session::{PASSWORD, command};
@@ -53,11 +53,12 @@ pub(in crate::swarm) static OPERATIONS: &[StepKind] = &[
     // The old primary takes its role back as soon as it can.
     StepKind::new("failback", "cluster replicas", Shard, fail_over_and_back).weight(2),
     StepKind::new("forced-failover", "cluster replicas", Shard, |run, step, _| {
+        let replica = replica_to_promote(run, step);
         let result = promote(run, step, "CLUSTER FAILOVER FORCE");
         // After an error, the failover may still happen.
         if !matches!(result, Ok(false)) {
             run.cause(Cause::Outage);
-            run.events.failures.push(Failure::ForcedFailover);
+            run.events.forced_promotions.extend(replica);
         }
         result
     }),
@@ -283,9 +284,13 @@ fn failback_window(run: &Run<'_>) -> Duration {
     }
 }
 
-fn promote(run: &mut Run<'_>, step: &Step, line: &str) -> Result<bool> {
+fn replica_to_promote(run: &Run<'_>, step: &Step) -> Option<usize> {
     let replicas = &run.layout.shard(step.shard).replicas;
-    let Some(&replica) = replicas.iter().find(|replica| are_up(run, &[**replica])) else {
+    replicas.iter().copied().find(|replica| are_up(run, &[*replica]))
+}
+
+fn promote(run: &mut Run<'_>, step: &Step, line: &str) -> Result<bool> {
+    let Some(replica) = replica_to_promote(run, step) else {
         return Ok(false);
     };
     // The replica of a new cluster may still be syncing, and a `failback` only starts its second failover.
