@@ -1,6 +1,6 @@
 //! The operations that move slots, or add and remove nodes.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 use super::operations::are_up;
 use crate::calls::GROUP_SLOTS;
@@ -231,10 +231,19 @@ pub(super) fn replace(run: &mut Run<'_>, _: &Step, old: usize) -> Result<bool> {
 /// Sends a command that makes nodes leave the cluster.
 fn remove(run: &mut Run<'_>, nodes: &[usize], line: &str) -> Result<bool> {
     nodes.iter().for_each(|node| run.cause(Cause::NodeDown(*node)));
-    run.call(nodes[0], line)?;
+    let reply = run.connect(nodes[0])?.command(line);
+    let error = match reply {
+        Ok(Reply::Error(text)) => {
+            let text = String::from_utf8_lossy(&text);
+            ensure!(text.contains("may or may not"), "{text}");
+            Some(anyhow!("{text}"))
+        }
+        reply => reply.err(),
+    };
+    // After an error that is no refusal, the nodes may still leave.
     nodes.iter().for_each(|node| run.cause(Cause::NodeRemoved(*node)));
     run.events.leaving.extend(nodes);
-    Ok(true)
+    error.map_or(Ok(true), Err)
 }
 
 fn begin_migration(run: &mut Run<'_>) {
