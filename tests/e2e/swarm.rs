@@ -53,7 +53,7 @@ scenarios!(kept, finds_nothing_new:
     shutdown_under_transactions,
     undo_during_a_partition
 );
-scenarios!(partial, counts_the_partial_step: frozen_replica_of_a_dead_primary);
+scenarios!(partial, handles_the_partial_step: frozen_replica_of_a_dead_primary, join_without_a_leader);
 
 fn output(name: &str) -> PathBuf {
     let output = Path::new(env!("CARGO_TARGET_TMPDIR")).join("swarm").join(name);
@@ -74,19 +74,26 @@ fn run(folder: &str, name: &str) -> Result<(Report, String)> {
     ))
 }
 
-/// The file of a planted fault has a line `# Expected: SIGNATURE`.
+/// Returns the text of the scenario's line `# Expected: TEXT`.
+fn expected(folder: &str, name: &str) -> Result<String> {
+    let text = std::fs::read_to_string(format!("{FOLDER}/{folder}/{name}.txt"))?;
+    let expected = text.lines().find_map(|line| line.strip_prefix("# Expected: "));
+    Ok(expected
+        .context("the file does not say what is expected")?
+        .to_owned())
+}
+
+/// The file of a planted fault expects the signature of a finding.
 fn is_caught(name: &str) -> Result<()> {
     if name == "memory" {
         Cgroup::new().context("this test needs a cgroup")?;
     }
-    let text = std::fs::read_to_string(format!("{FOLDER}/planted/{name}.txt"))?;
-    let expected = text.lines().find_map(|line| line.strip_prefix("# Expected: "));
-    let expected = expected.context("the file does not say what is expected")?;
+    let expected = expected("planted", name)?;
     let (report, journal) = run("planted", name)?;
     let is_caught = report
         .findings
         .iter()
-        .any(|finding| finding.signature().starts_with(expected));
+        .any(|finding| finding.signature().starts_with(&expected));
     ensure!(is_caught, "{journal}{:?}", report.findings);
     Ok(())
 }
@@ -106,11 +113,11 @@ fn finds_nothing_new(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// One step of the scenario takes a node down, and then cannot continue.
-fn counts_the_partial_step(name: &str) -> Result<()> {
+/// One step of the scenario stops halfway. Its file expects the line of the journal that shows this.
+fn handles_the_partial_step(name: &str) -> Result<()> {
     let (report, journal) = run("partial", name)?;
     ensure!(report.findings.is_empty(), "{journal}{:?}", report.findings);
-    ensure!(journal.contains("only partly possible"), "{journal}");
+    ensure!(journal.contains(&expected("partial", name)?), "{journal}");
     Ok(())
 }
 

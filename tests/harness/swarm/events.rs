@@ -44,6 +44,8 @@ pub(super) struct Events {
     pub endings: BTreeMap<usize, Ending>,
     /// The replicas that were told to take over by force.
     pub forced_promotions: BTreeSet<usize>,
+    /// Each new node whose CLUSTER MEET has failed, and the member that it named. It tries again after the faults.
+    pub failed_joins: Vec<(usize, usize)>,
     /// The nodes that were told to leave the cluster.
     pub leaving: Vec<usize>,
     /// The name of each backup, and the node that started it.

@@ -348,6 +348,11 @@ impl<'r> Run<'r> {
         self.note("healing");
         let healed = self.heal();
         self.require(Check::Restart, "a node does not start again", healed)?;
+        for (node, member) in std::mem::take(&mut self.events.failed_joins) {
+            self.note(&format!("node {node} tries to join again"));
+            let joined = self.machines.cluster.meet(node, member);
+            self.require(Check::Ending, "a new node cannot join", joined)?;
+        }
         let served = self.wait_for_service();
         self.require(Check::Ending, "the service does not return", served)
     }
@@ -485,11 +490,27 @@ impl<'r> Run<'r> {
         self.machines
             .cluster
             .add_node(&[("maxmemory", &maxmemory), ("appendonly", appendonly)])?;
-        self.machines.cluster.meet(node, member)?;
         // Clients need its address for redirections, but it cannot serve them before it has learned the cluster's state.
         self.cause(Cause::NodeDown(node));
+        if let Err(error) = self.introduce(node, member) {
+            // The node may still join, and take a role, before the clients know its address.
+            self.begin_change();
+            self.hit(node, None);
+            self.events.failed_joins.push((node, member));
+            return Err(error);
+        }
         self.publish_nodes();
         Ok(Some(node))
+    }
+
+    /// Makes an empty node join the cluster of `member`.
+    fn introduce(&self, node: usize, member: usize) -> Result<()> {
+        let cluster = &self.machines.cluster;
+        // The member may be cut off from the leader until the steps have ended, so more attempts would not help.
+        if self.events.has_network_fault {
+            self.call(node, &cluster.meet_command(member))?;
+        }
+        cluster.meet(node, member)
     }
 
     /// Changes a directive of one node, now and for its restarts.
