@@ -43,6 +43,7 @@ scenarios!(kept, finds_nothing_new:
     forgotten_aof,
     killed_primaries,
     kills_during_migrations,
+    large_request_through_a_small_spare,
     primaries_start_late,
     replicas_return_late,
     reshard_with_skewed_clocks,

@@ -199,6 +199,7 @@ impl Run<'_> {
             (Cause::Disturbance, is_disturbed),
             (Cause::Outage, has_outage),
             (Cause::MemoryFull, is_full),
+            (Cause::ReserveFull, self.may_have_small_client_limit()),
             (Cause::CompetingRequests, shared.has("wasteful maxmemory")),
             (Cause::Eviction, is_full && shared.has("maxmemory-policy")),
             (Cause::SmallSpares, shared.has("small-spares maxmemory")),
@@ -219,6 +220,16 @@ impl Run<'_> {
             }
         }
         causes
+    }
+
+    /// Returns `true` if `maxmemory-clients` may be a percentage of a small `maxmemory`, and so less than one large request.
+    fn may_have_small_client_limit(&self) -> bool {
+        let is_percentage = |name: &str, value: &str| name == "maxmemory-clients" && value.ends_with('%');
+        let (settings, mut steps) = (&self.scenario.settings, self.scenario.steps());
+        let has_percentage = settings.iter().any(|(name, value)| is_percentage(name, value))
+            || steps.any(|step| matches!(&step.words[..], [name, value] if is_percentage(name, value)));
+        has_percentage
+            && (self.events.steps.contains(&"squeeze") || self.shared.has("small-spares maxmemory"))
     }
 
     /// Returns `true` if reads on `node` keep waiting for an AOF that cannot be written, or if it is no primary.

@@ -68,8 +68,8 @@ pub(super) enum Cause {
     TooFewReplicas,
     /// The data does not fit into `maxmemory`.
     MemoryFull,
-    /// Wasteful clients ran, and a node has logged that it evicted clients from a nearly full reserve. Or a step has
-    /// lowered `maxmemory`, and `maxmemory-clients` is a percentage of it.
+    /// Wasteful clients ran, and a node has logged that it evicted clients from a nearly full reserve. Or
+    /// `maxmemory-clients` is a percentage of a `maxmemory` that a step has lowered, or of that of a small spare.
     ReserveFull,
     /// Wasteful clients competed for the reserve of the smallest container that the guides permit.
     CompetingRequests,

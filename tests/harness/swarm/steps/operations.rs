@@ -402,12 +402,6 @@ fn squeeze(run: &mut Run<'_>, _: &Step, node: usize) -> Result<bool> {
         return Ok(false);
     }
     run.cause(Cause::MemoryFull);
-    // Such a limit shrinks with `maxmemory`, and may then be below the size of one large value.
-    let is_percentage =
-        |(name, value): &(String, String)| name == "maxmemory-clients" && value.ends_with('%');
-    if run.shared.settings.iter().any(is_percentage) {
-        run.cause(Cause::ReserveFull);
-    }
     let before = maxmemory(run.scenario, node).unwrap_or_default();
     run.events
         .remedies
