@@ -19,16 +19,10 @@ impl Cluster {
     /// # Errors
     /// Fails if CLUSTER MEET does not succeed in time.
     pub fn meet(&self, node: usize, member: usize) -> Result<()> {
-        self.insist(node, &self.meet_command(member))?;
+        self.insist(node, &self[member].meet_command())?;
         wait_until("the node has joined", || {
             Ok(self.ask(node, "CLUSTER NODES")?.contains(self.id(member)))
         })
-    }
-
-    /// Returns the command with which a node joins the cluster of `member`.
-    pub fn meet_command(&self, member: usize) -> String {
-        let (address, bus) = (self.address(member), self.bus_address(member).port());
-        format!("CLUSTER MEET {} {} {bus}", address.ip(), address.port())
     }
 
     /// Makes a member of the cluster a replica. Does not wait for its sync.

@@ -508,7 +508,7 @@ impl<'r> Run<'r> {
         let cluster = &self.machines.cluster;
         // The member may be cut off from the leader until the steps have ended, so more attempts would not help.
         if self.events.has_network_fault {
-            self.call(node, &cluster.meet_command(member))?;
+            self.call(node, &cluster[member].meet_command())?;
         }
         cluster.meet(node, member)
     }
