@@ -54,7 +54,12 @@ scenarios!(kept, finds_nothing_new:
     shutdown_under_transactions,
     undo_during_a_partition
 );
-scenarios!(partial, handles_the_partial_step: frozen_replica_of_a_dead_primary, join_without_a_leader);
+scenarios!(partial, handles_the_partial_step:
+    blocked_change_of_shape,
+    frozen_replica_of_a_dead_primary,
+    join_without_a_leader,
+    restart_while_cut_off
+);
 
 fn output(name: &str) -> PathBuf {
     let output = Path::new(env!("CARGO_TARGET_TMPDIR")).join("swarm").join(name);

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
+
 use super::findings::Cause;
 use super::layout::{Layout, Shard};
 use super::loss::{Ending, Failure, Loss, Protection};
@@ -34,6 +36,8 @@ pub(super) struct Events {
     pub steps: Vec<&'static str>,
     /// The nodes that are dead or impaired now.
     pub down: BTreeSet<usize>,
+    /// The nodes in `down` that are cut off or throttled. A restart does not end that.
+    pub impaired_hosts: BTreeSet<usize>,
     /// True if a link is cut or slow. The nodes at its ends may be up.
     pub has_network_fault: bool,
     /// The nodes that were restarted, killed or impaired, or whose replication was.
@@ -87,8 +91,11 @@ impl Events {
         })
     }
 
-    /// Notes that a node is neither dead nor impaired any more.
+    /// Notes that a node's process runs again. It stays down while its host is impaired.
     pub fn note_return(&mut self, node: usize) {
+        if self.impaired_hosts.contains(&node) {
+            return;
+        }
         if self.down.remove(&node) && self.down_since[&node].elapsed() >= LONG_FAULT {
             self.long_absent.insert(node);
         }
@@ -143,6 +150,30 @@ impl Run<'_> {
         if !self.shared.has("cluster one-address") {
             self.cause(Cause::VisibleChange);
         }
+    }
+
+    /// Notes that slots move.
+    pub fn begin_migration(&mut self) {
+        self.begin_change();
+        self.cause(Cause::Migration);
+    }
+
+    /// Notes a migration that no step of this episode has asked for. The cluster keeps trying a blocked change of shape.
+    pub fn note_late_migrations(&mut self) -> Result<()> {
+        let slots = |layout: &Layout| Vec::from_iter(layout.shards.iter().map(|shard| shard.slots.clone()));
+        if self.events.causes.contains(&Cause::Migration)
+            || slots(&self.layout) == slots(&self.events.layout_at_start)
+        {
+            return Ok(());
+        }
+        let moves = self
+            .machines
+            .log_lines(&self.shared.output, "Cluster shape: Move ")?;
+        if !moves.is_empty() {
+            self.note("an earlier change of shape has moved slots");
+            self.begin_migration();
+        }
+        Ok(())
     }
 
     /// Returns the causes of the episode: those that the steps have noted, and those that follow from them.

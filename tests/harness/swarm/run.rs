@@ -132,6 +132,7 @@ fn run_episodes(scenario: &Scenario, shared: &Shared) -> Result<Report> {
         run.events.steps.iter().for_each(|name| features.add(name));
         run.check_processes()?;
         run.note_effects_of_waste()?;
+        run.note_late_migrations()?;
         let causes = run.causes(stopwatch);
         let general = causes.iter().filter(|cause| {
             !matches!(
@@ -366,6 +367,7 @@ impl<'r> Run<'r> {
                 .for_each(|node| network.slow(*node, Duration::ZERO));
         }
         let mut results: Vec<_> = self.cgroups.iter().map(|cgroup| cgroup.limit_cpu(None)).collect();
+        self.events.impaired_hosts.clear();
         self.note_crashes();
         results.extend(self.nodes().into_iter().map(|node| self.heal_node(node)));
         for (node, line) in std::mem::take(&mut self.events.remedies) {
@@ -409,9 +411,9 @@ impl<'r> Run<'r> {
 
     pub fn settle(&mut self) -> Result<()> {
         match self.wait_until_settled() {
-            // A drain counts as blocked only after five failed migrations. With a rate limit, they outlast one wait.
-            Err(_) if self.shared.has("cluster-slot-migration-max-rate") && self.has_failing_drain() => {
-                self.note("the migrations of a drain fail, so it gets more time to count as blocked");
+            // A change of shape counts as blocked only after five failed migrations. With a rate limit, they outlast one wait.
+            Err(_) if self.shared.has("cluster-slot-migration-max-rate") && self.has_failing_change() => {
+                self.note("migrations are refused, so the change gets more time to count as blocked");
                 self.wait_until_settled()
             }
             result => result,
@@ -426,12 +428,16 @@ impl<'r> Run<'r> {
         })
     }
 
-    /// Returns `true` if a node that should leave has had a migration refused for lack of memory.
-    fn has_failing_drain(&self) -> bool {
-        self.events.leaving.iter().any(|node| {
-            let migrations = self.call(*node, "CLUSTER GETSLOTMIGRATIONS");
-            migrations.is_ok_and(|rows| format!("{rows:?}").contains("OOM"))
-        })
+    /// Returns `true` if a change of shape is under way, and a node has had a migration refused for lack of memory.
+    fn has_failing_change(&self) -> bool {
+        let status = self.text(self.layout.shard(0).primary, "CLUSTER STATUS");
+        let is_changing = !self.events.leaving.is_empty()
+            || status.is_ok_and(|status| status.contains(r#""state":"working""#));
+        is_changing
+            && self.nodes().iter().any(|node| {
+                let migrations = self.call(*node, "CLUSTER GETSLOTMIGRATIONS");
+                migrations.is_ok_and(|rows| format!("{rows:?}").contains("OOM"))
+            })
     }
 
     /// Does what an operator would: restarts the nodes that have crashed, repeats failed saves, and stops the nodes that

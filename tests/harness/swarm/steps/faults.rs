@@ -74,19 +74,10 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
     // All nodes outside the shard pause for the step's time, which may leave no majority. The shard must keep serving.
     StepKind::new("pause-others", "cluster shards", Shard, pause_others).weight(2),
     // The node gets 2 % of a core.
-    StepKind::new("throttle", "", Node, |run, _, node| {
-        impair(run, node, |run| {
-            run.cgroups[node].limit_cpu(Some(2)).map(|()| true)
-        })
-    })
-    .with(Cgroups),
+    StepKind::new("throttle", "", Node, |run, _, node| throttle(run, node, 2)).with(Cgroups),
     // Every node gets 5 % of a core.
     StepKind::new("throttle-all", "cluster", Argument::None, |run, _, _| {
-        each_node(run, |run, node| {
-            impair(run, node, |run| {
-                run.cgroups[node].limit_cpu(Some(5)).map(|()| true)
-            })
-        })
+        each_node(run, |run, node| throttle(run, node, 5))
     })
     .with(Cgroups),
     StepKind::new("slow-disks", "cluster", Argument::None, |run, step, _| {
@@ -169,9 +160,10 @@ pub(in crate::swarm) static FAULTS: &[StepKind] = &[
             .into_iter()
             .find(|other| *other != node);
         let Some(other) = other else { return Ok(false) };
-        let was_down = run.events.down.clone();
+        // Both nodes still reach the others, so they do not count as down.
+        let before = (run.events.down.clone(), run.events.impaired_hosts.clone());
         cut(run, &[node, other], |network| network.cut(node, other))?;
-        run.events.down = was_down;
+        (run.events.down, run.events.impaired_hosts) = before;
         Ok(true)
     })
     .with(Hosts)
@@ -271,6 +263,13 @@ fn impair(run: &mut Run<'_>, node: usize, how: impl FnOnce(&mut Run<'_>) -> Resu
     }
     run.hit(node, None);
     how(run)
+}
+
+fn throttle(run: &mut Run<'_>, node: usize, percent: u32) -> Result<bool> {
+    impair(run, node, |run| {
+        run.events.impaired_hosts.insert(node);
+        run.cgroups[node].limit_cpu(Some(percent)).map(|()| true)
+    })
 }
 
 fn impair_disk(
@@ -373,6 +372,7 @@ fn replace_files(run: &mut Run<'_>, node: usize, files: RemainingFiles) -> Resul
 
 fn cut(run: &mut Run<'_>, nodes: &[usize], how: impl FnOnce(&Network)) -> Result<bool> {
     nodes.iter().for_each(|node| run.hit(*node, None));
+    run.events.impaired_hosts.extend(nodes);
     run.events.has_network_fault = true;
     how(run.machines.cluster.network()?);
     Ok(true)

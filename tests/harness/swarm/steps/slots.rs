@@ -26,7 +26,7 @@ pub(super) fn migrate(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> 
         owned.last().unwrap_or(first),
         run.machines.cluster.id(target).to_owned(),
     );
-    begin_migration(run);
+    run.begin_migration();
     run.call(
         source,
         &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE {id}"),
@@ -39,7 +39,7 @@ pub(super) fn reshard(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> 
     let Some((source, target, _)) = choose(run, step).filter(|_| are_up(run, &run.nodes())) else {
         return Ok(false);
     };
-    begin_migration(run);
+    run.begin_migration();
     run.cause(Cause::KeyMigration);
     let owned = (0..SLOTS).filter(|slot| run.layout.shard(step.shard).owns(*slot));
     run.slots_moved_by_key.extend(owned.take(RESHARDED_SLOTS.into()));
@@ -58,7 +58,7 @@ pub(super) fn leave_open(run: &mut Run<'_>, step: &Step, _: usize) -> Result<boo
     let Some((source, target, slot)) = choose(run, step) else {
         return Ok(false);
     };
-    begin_migration(run);
+    run.begin_migration();
     run.cause(Cause::KeyMigration);
     run.slots_moved_by_key.insert(slot);
     let cluster = &run.machines.cluster;
@@ -178,7 +178,7 @@ pub(super) fn grow(run: &mut Run<'_>, _: &Step, _: usize) -> Result<bool> {
     let added: Vec<usize> = (0..size)
         .map(|_| run.add_node()?.context("no room"))
         .collect::<Result<_>>()?;
-    begin_migration(run);
+    run.begin_migration();
     let member = run.layout.shard(0).primary;
     if run.shared.has("stated-shape") {
         return run
@@ -199,7 +199,7 @@ pub(super) fn drain(run: &mut Run<'_>, step: &Step, _: usize) -> Result<bool> {
     if run.layout.shards.len() < 2 || !are_up(run, &run.nodes()) {
         return Ok(false);
     }
-    begin_migration(run);
+    run.begin_migration();
     let member = run.layout.shard(step.shard + 1).primary;
     if run.shared.has("stated-shape") {
         return run
@@ -222,7 +222,7 @@ pub(super) fn replace(run: &mut Run<'_>, _: &Step, old: usize) -> Result<bool> {
     let Some(new) = run.add_node()? else {
         return Ok(false);
     };
-    begin_migration(run);
+    run.begin_migration();
     let cluster = &run.machines.cluster;
     let line = format!("CLUSTER REPLACE {} {}", cluster.id(old), cluster.id(new));
     remove(run, &[old], &line)
@@ -244,11 +244,6 @@ fn remove(run: &mut Run<'_>, nodes: &[usize], line: &str) -> Result<bool> {
     nodes.iter().for_each(|node| run.cause(Cause::NodeRemoved(*node)));
     run.events.leaving.extend(nodes);
     error.map_or(Ok(true), Err)
-}
-
-fn begin_migration(run: &mut Run<'_>) {
-    run.begin_change();
-    run.cause(Cause::Migration);
 }
 
 /// Returns the primaries of the step's shard and of the next one, and a slot of the first that the workloads use.
