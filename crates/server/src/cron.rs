@@ -184,15 +184,20 @@ pub fn run(server: &Arc<Server>, row: usize, stop: &Receiver<()>) {
     }
 }
 
+/// Returns `true` if expired keys and fields may be removed in the background now.
+fn may_expire_actively(w: &Worker) -> bool {
+    // While writes are throttled, expiry would grow the same buffers.
+    w.engine.debug.active_expire.load(Ordering::Relaxed)
+        && execute::may_expire(w)
+        && !w.engine.throttle.stops()
+}
+
 fn active_expire(cron: &mut Cron, w: &mut Worker) {
     /// Longest time for which the search is skipped. Keys may also arrive without a command, from a file.
     const MAX_SKIP_TIME: Duration = Duration::from_secs(1);
     let without_ttls = cron.without_ttls.take();
-    if !w.engine.debug.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w) {
+    if !may_expire_actively(w) {
         return;
-    }
-    if w.engine.throttle.stops() {
-        return; // writes are throttled, and deleting keys would grow the same buffers
     }
     let (commands, began) = (w.engine.totals().commands, Instant::now());
     // The search locks every stripe, which is most of the work of an idle server.
@@ -249,8 +254,7 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const MIN_BUDGET_PERMILLE: u32 = 50;
     let engine = Arc::clone(&w.engine);
-    let is_frozen = !engine.debug.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
-    if is_frozen || !engine.keyspace.has_expiring_fields() {
+    if !may_expire_actively(w) || !engine.keyspace.has_expiring_fields() {
         return;
     }
     let began = Instant::now();
@@ -269,7 +273,8 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
             for (db, key) in &due {
                 left |= execute::expire_fields(w, *db, key);
             }
-            if began.elapsed() > budget {
+            // A snapshot may keep a whole hash for each expired field.
+            if began.elapsed() > budget || engine.throttle.stops() {
                 cron.fields_pace.note(false);
                 return;
             }

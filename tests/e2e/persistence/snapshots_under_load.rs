@@ -1,11 +1,13 @@
 //! Tests of snapshots under write load. A snapshot must use a bounded amount of memory, and a stalled disk must not
 //! block clients for long.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{number, text};
 use holdfast_tests::cgroup::Cgroup;
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{Cluster, Setup};
 use holdfast_tests::faults::Failing;
+use holdfast_tests::replication::{assert_same, follow, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -55,6 +57,119 @@ fn old_values_take_no_more_memory_than_allowed() -> Result<()> {
         assert_eq!(text(&mut reader.connect()?, "DEBUG DIGEST")?, digest);
     }
     Ok(())
+}
+
+/// Number of hashes that [`for_each_hash`] changes. Together they take twenty times [`SMALL_LIMIT`].
+const HASHES: usize = 1000;
+const HASH_BYTES: usize = 20_000;
+const SMALL_LIMIT: u64 = 1_000_000;
+
+/// Sends `COMMAND KEY ARGUMENTS` for each hash, in one pipeline.
+fn for_each_hash(server: &Server, command: &str, arguments: &str) -> Result<()> {
+    let mut client = server.connect()?;
+    let lines = (0..HASHES).map(|i| format!("{command} {{hash}}{i} {arguments}\r\n"));
+    client.send_raw(String::from_iter(lines).as_bytes())?;
+    for _ in 0..HASHES {
+        let reply = client.receive()?;
+        ensure!(!reply.is_error(), "{reply:?}");
+    }
+    Ok(())
+}
+
+fn create_hashes(server: &Server) -> Result<()> {
+    for_each_hash(
+        server,
+        "HSET",
+        &format!("short 0 long {}", "v".repeat(HASH_BYTES)),
+    )
+}
+
+/// Starts a slow save with [`SMALL_LIMIT`], and checks that it succeeds within that limit although `change` changes each hash.
+fn ensure_limit_holds(saver: &Server, change: impl FnOnce() -> Result<()>) -> Result<()> {
+    let client = &mut saver.connect()?;
+    client.text(&[
+        "CONFIG",
+        "SET",
+        "reserve-shares",
+        &format!("snapshot {SMALL_LIMIT}"),
+    ])?;
+    client.text(&["CONFIG", "SET", "rdb-key-save-delay", "10000"])?;
+    client.text(&["BGSAVE"])?;
+    change()?;
+    wait_until("the limit is reached", || {
+        Ok(
+            field(client, "current_cow_peak")? >= SMALL_LIMIT
+                || field(client, "rdb_bgsave_in_progress")? == 0,
+        )
+    })?;
+    client.text(&["CONFIG", "SET", "rdb-key-save-delay", "1000"])?;
+    wait_until("the save ends", || {
+        Ok(field(client, "rdb_bgsave_in_progress")? == 0)
+    })?;
+    let peak = field(client, "rdb_last_cow_size")?;
+    // The expiry of fields checks the limit after each batch of hashes.
+    ensure!((SMALL_LIMIT..3 * SMALL_LIMIT).contains(&peak), "{peak}");
+    ensure!(field(client, "snapshots_given_up")? == 0);
+    Ok(())
+}
+
+#[test]
+fn short_commands_of_a_primary_respect_the_limit_of_its_replica() -> Result<()> {
+    let (primary, replica) = (Server::subject()?, Server::subject()?);
+    create_hashes(&primary)?;
+    primary
+        .connect()?
+        .text(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"])?;
+    replica.connect()?.text(&["CONFIG", "SET", "save", ""])?;
+    follow(&replica, primary.address())?;
+    wait_for_link(&replica)?;
+    ensure_limit_holds(&replica, || for_each_hash(&primary, "HINCRBY", "short 1"))?;
+    assert_same(&primary, &replica)
+}
+
+#[test]
+fn commands_that_a_stalled_replica_has_stored_respect_its_limit() -> Result<()> {
+    let setup = Setup {
+        primaries: 1,
+        replicas: 1,
+        ..Setup::new(Role::Subject)
+    };
+    let setup = setup
+        .directive("save", "")
+        .directive("busy-reply-threshold", "10");
+    let cluster = Cluster::start(setup)?;
+    let node = *cluster.primaries().first().context("a primary")?;
+    let (primary, replica) = (cluster.server(node)?, cluster.server(1 - node)?);
+    create_hashes(primary)?;
+    for breaks_link in [false, true] {
+        wait_for_sync(primary, replica)?;
+        ensure_limit_holds(replica, || {
+            let (mut reader, mut other) = (replica.connect()?, replica.connect()?);
+            reader.command("READONLY")?;
+            reader.send(&["EVAL_RO", "while true do end", "1", "{hash}0"])?;
+            wait_until("the script runs", || Ok(other.command("PING")?.is_error()))?;
+            for_each_hash(primary, "HINCRBY", "short 1")?;
+            if breaks_link {
+                primary.connect()?.command("CLIENT KILL TYPE replica")?;
+            }
+            ensure!(other.command("SCRIPT KILL")? == Reply::ok() && reader.receive()?.is_error());
+            Ok(())
+        })?;
+        assert_same(primary, replica)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn expiring_fields_respect_the_limit() -> Result<()> {
+    let server = Server::subject()?;
+    let client = &mut server.connect()?;
+    create_hashes(&server)?;
+    client.text(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"])?;
+    for_each_hash(&server, "HPEXPIRE", "1 FIELDS 1 short")?;
+    ensure_limit_holds(&server, || {
+        client.text(&["DEBUG", "SET-ACTIVE-EXPIRE", "1"]).map(drop)
+    })
 }
 
 #[test]

@@ -71,6 +71,11 @@ impl ReplicationLog {
         self.unapplied.state.lock().bytes > 0
     }
 
+    /// Returns `true` during a [pause](Self::pause_unapplied), whose owner waits until the whole log is applied.
+    pub fn is_unapplied_paused(&self) -> bool {
+        self.unapplied.state.lock().pauses > 0
+    }
+
     /// Returns a writer for unapplied commands, or `None` during a [pause](Self::pause_unapplied).
     pub fn unapplied_writer(&self) -> Option<UnappliedWriter<'_>> {
         let state = self.unapplied.state.lock();

@@ -11,6 +11,7 @@
 //!
 //! Must not know: how commands are applied.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -247,7 +248,7 @@ impl<'l> Intake<'l> {
                 );
                 from = to;
             }
-            Ok(())
+            Ok(ControlFlow::Continue(()))
         });
         drop(writer);
         if from > 0 {

@@ -2,12 +2,14 @@
 //!
 //! Must not know: the handshake, full syncs.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use holdfast_config::PropagationErrors;
 use holdfast_engine::apply::{Applier, ApplyError};
+use holdfast_engine::throttle::Cause;
 use holdfast_engine::wait::WaitReason;
 use holdfast_replication_log::replica::ReconnectBackoff;
 use holdfast_resp::Frame;
@@ -56,8 +58,8 @@ pub fn run(
         }
         mirror.follow(&mut parser, &mut shared.lock(), pace)
     });
-    if log.has_unapplied() && !end.as_ref().is_err_and(LinkError::invalidates_history) {
-        end = mirror.apply(&mut parser, &mut shared.lock()).and(end);
+    if !end.as_ref().is_err_and(LinkError::invalidates_history) {
+        end = mirror.apply_stored(&mut parser, &mut shared.lock()).and(end);
     }
     if log.has_unapplied() {
         replication.note_diverged();
@@ -95,10 +97,9 @@ impl Mirror<'_> {
         let engine = &self.replication.engine;
         loop {
             // A slow disk or a running snapshot can turn on the write throttle. Apply it to the primary's stream too,
-            // so that data does not arrive faster than the replica can store it. Do not delay what is already in the
-            // log, because a promotion may be waiting for it.
+            // so that data does not arrive faster than the replica can store it.
             let throttle = &engine.throttle;
-            held = (throttle.stops() || (throttle.is_on() && !held)) && !engine.log.has_unapplied();
+            held = self.is_throttled() || (throttle.is_on() && !held && !engine.log.has_unapplied());
             let has_more = !held && self.apply(parser, intake)?;
             if !held {
                 intake.commit();
@@ -138,8 +139,36 @@ impl Mirror<'_> {
         }
     }
 
-    /// Applies the commands that have been received completely. `intake` is unlocked meanwhile. Returns `true` if more
-    /// bytes have arrived during this call.
+    /// Applies what the standby thread has stored, after the link has ended.
+    fn apply_stored(
+        &mut self,
+        parser: &mut StreamParser,
+        intake: &mut MutexGuard<'_, Intake<'_>>,
+    ) -> Result<(), LinkError> {
+        let engine = &self.replication.engine;
+        while engine.log.has_unapplied() {
+            if self.is_throttled() {
+                std::thread::sleep(Duration::from_millis(engine.throttle.tick_ms()));
+            } else if !self.apply(parser, intake)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if the next command must wait.
+    ///
+    /// This is asked after each command, because a short one can make a snapshot keep a long value. That is also the only
+    /// reason to delay what is already in the log, and it yields to a promotion.
+    fn is_throttled(&self) -> bool {
+        let (throttle, log) = (&self.replication.engine.throttle, &self.replication.engine.log);
+        throttle.stops()
+            && (!log.has_unapplied()
+                || (throttle.is_on_for(Cause::SnapshotFull) && !log.is_unapplied_paused()))
+    }
+
+    /// Applies the commands that have been received completely, until it is throttled. `intake` is unlocked meanwhile.
+    /// Returns `true` if it has stopped early, or if more bytes have arrived during this call.
     fn apply(
         &mut self,
         parser: &mut StreamParser,
@@ -155,12 +184,18 @@ impl Mirror<'_> {
             db: self.applier.db(),
             began: Instant::now(),
         });
+        let mut has_stopped = false;
         let taken = MutexGuard::unlocked(intake, || {
             let _applying = self.replication.follower.applying.lock();
             let mut upcoming = &bytes[self.parsed..];
             let taken = parser.parse(upcoming, |frame, raw| {
                 upcoming = &upcoming[raw.len()..];
-                self.item(frame, raw, upcoming)
+                self.item(frame, raw, upcoming)?;
+                has_stopped = self.is_throttled();
+                Ok::<_, LinkError>(match has_stopped {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                })
             });
             self.applier.flush();
             taken
@@ -188,7 +223,7 @@ impl Mirror<'_> {
         let mut inbox = Arc::unwrap_or_clone(bytes);
         inbox.drain(..self.parsed - kept);
         (self.inbox_start, self.parsed) = (parsed_to - kept as u64, kept);
-        let has_more = !intake.socket.inbox.is_empty();
+        let has_more = has_stopped || !intake.socket.inbox.is_empty();
         inbox.append(&mut intake.socket.inbox);
         intake.socket.inbox = inbox;
         Ok(has_more)

@@ -5,6 +5,8 @@
 //! but it does not preserve the raw bytes of a command that spans several reads. A replica needs those bytes in one
 //! piece to append them to its log.
 
+use std::ops::ControlFlow;
+
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, parse_i64};
 
 /// A protocol error in the replication stream.
@@ -41,14 +43,15 @@ pub struct StreamParser {
 
 impl StreamParser {
     /// Calls `each` with every complete command in `input` and its bytes. Bytes that are not a command, such as
-    /// keepalives, come with `None`. Returns the number of bytes consumed. The next `input` must start with the rest.
+    /// keepalives, come with `None`. Stops after the command for which `each` breaks. Returns the number of bytes
+    /// consumed. The next `input` must start with the rest.
     ///
     /// # Errors
     /// Returns the first error of `each`, or a [`BadStream`]. The parser must not be used afterwards.
     pub fn parse<E: From<BadStream>>(
         &mut self,
         input: &[u8],
-        mut each: impl FnMut(Option<Frame<'_>>, &[u8]) -> Result<(), E>,
+        mut each: impl FnMut(Option<Frame<'_>>, &[u8]) -> Result<ControlFlow<()>, E>,
     ) -> Result<usize, E> {
         const LIMITS: DecodeLimits = DecodeLimits {
             max_bulk_len: usize::MAX,
@@ -67,27 +70,29 @@ impl StreamParser {
             };
             let mut begin = 0;
             for (frame, end) in self.scratch.frames(rest).take(ahead) {
-                each(Some(frame), &rest[begin..end])?;
+                if each(Some(frame), &rest[begin..end])?.is_break() {
+                    return Ok(at + end);
+                }
                 begin = end;
             }
             at += begin;
             if ahead > 0 {
                 continue;
             }
-            match self.scan.next(rest)? {
+            let (flow, len) = match self.scan.next(rest)? {
                 None => break,
-                Some(StreamItem::Nothing(len)) => {
-                    each(None, &rest[..len])?;
-                    at += len;
-                }
+                Some(StreamItem::Nothing(len)) => (each(None, &rest[..len])?, len),
                 Some(StreamItem::Command(len)) => {
                     let raw = &rest[..len];
                     let mut decoder = std::mem::take(&mut self.decoder);
                     // An empty command is decoded as `None`.
                     let frame = decoder.next(&mut &*raw, &mut self.scratch, &LIMITS);
-                    each(frame.map_err(|_| BadStream::Length)?, raw)?;
-                    at += len;
+                    (each(frame.map_err(|_| BadStream::Length)?, raw)?, len)
                 }
+            };
+            at += len;
+            if flow.is_break() {
+                break;
             }
         }
         Ok(at)
